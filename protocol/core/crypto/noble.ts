@@ -100,17 +100,6 @@ export function pureSignatures(random: (length: number) => Uint8Array): Signatur
   }
 }
 
-/** For tests: signs with the given randomness, or deterministically without it. */
-export function signWith(
-  seed: Uint8Array,
-  context: Uint8Array,
-  message: Uint8Array,
-  entropy: Uint8Array | undefined,
-): Uint8Array {
-  const { secretKey } = ml_dsa65.keygen(seed)
-  return ml_dsa65.sign(message, secretKey, { context, extraEntropy: entropy ?? false })
-}
-
 // ---- parts of X-Wing, for hybrid-kem.ts ------------------------------------------------
 
 const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c) // \.//^\ as the draft draws it

@@ -9,13 +9,17 @@
 
 import { type Machine, randomU32 } from '../machine-interface.ts'
 import type { DescriptionFrame, SignalFrame } from '../wire/frames.ts'
-import { retryDelayMs } from './backoff.ts'
 import { type Connection, newConnection } from './connection.ts'
 import {
+  ATTEMPT_RETRY_MAX_MS,
+  ATTEMPT_RETRY_MS,
   ATTEMPT_TIMEOUT_MS,
   CANDIDATE_GATHER_MS,
   ICE_RESTART_AFTER_MS,
   ICE_RESTART_SILENT_MS,
+  RECOVERY_MS,
+  RECOVERY_RETRY_MAX_MS,
+  RECOVERY_RETRY_MS,
   RESTART_TIMEOUT_MS,
   SIGNAL_RESEND_MS,
 } from './limits.ts'
@@ -364,4 +368,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #do(effect: NegotiationEffect): void {
     this.#effects.push(effect)
   }
+}
+
+/** Waits are short if the peers were connected lately, because the connection may come back at any time. */
+function retryDelayMs(failures: number, sinceOpenMs: number): number {
+  return sinceOpenMs < RECOVERY_MS
+    ? Math.min(RECOVERY_RETRY_MAX_MS, RECOVERY_RETRY_MS * 2 ** failures)
+    : Math.min(ATTEMPT_RETRY_MAX_MS, ATTEMPT_RETRY_MS * 2 ** failures)
 }

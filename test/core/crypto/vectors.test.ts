@@ -3,8 +3,9 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { lattice, pureHash, signWith } from '../../../protocol/core/crypto/noble.ts'
+import { lattice, pureHash } from '../../../protocol/core/crypto/noble.ts'
 import { type Backend, concat, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { root } from '../../../scripts/paths.ts'
 import { BACKENDS, suiteOf } from './suites.ts'
@@ -44,12 +45,10 @@ describe.skipIf(!present)(
       for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
         const seed = hex(group.privateSeed)
         if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) continue
-        const signature = signWith(
-          seed,
-          hex(test.ctx),
-          hex(test.msg),
-          test.rnd === undefined ? undefined : hex(test.rnd),
-        )
+        const signature = ml_dsa65.sign(hex(test.msg), ml_dsa65.keygen(seed).secretKey, {
+          context: hex(test.ctx),
+          extraEntropy: test.rnd === undefined ? false : hex(test.rnd),
+        })
         expect({ id: test.tcId, same: Buffer.compare(signature, hex(test.sig)) }).toEqual({
           id: test.tcId,
           same: 0,

@@ -3,12 +3,12 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { addressOf, SLOT_MAX, slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { addressOf, slotOf } from '../../../protocol/core/wire/member-address.ts'
 
 it('member address: contains its slot, for any session', () => {
   fc.assert(
     fc.property(
-      fc.integer({ min: 0, max: SLOT_MAX }),
+      fc.integer({ min: 0, max: 0xffff }),
       fc.uint8Array({ minLength: 8, maxLength: 8 }),
       (slot, session) => {
         const address = addressOf(slot, session)

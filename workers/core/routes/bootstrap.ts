@@ -1,14 +1,15 @@
 // The first request of a client. It gets the versions, limits, ICE servers, other edges, and a challenge for its first pass.
 
-import { bootstrapLimits } from '../../../protocol/core/bootstrap.ts'
-import { REGIONS } from '../../../protocol/core/regions.ts'
+import { bootstrapLimits, type Relay } from '../../../protocol/core/bootstrap.ts'
+import { REGIONS, type Region } from '../../../protocol/core/regions.ts'
+import { relayScore } from '../../../protocol/core/relay-score.ts'
 import { roomConfig } from '../../../protocol/core/room/config.ts'
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/limits.ts'
+import type { NamedEdge } from '../../../protocol/core/settings/filter-lists.ts'
 import { VERSION } from '../../../protocol/core/version.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
 import { passChallenge } from '../admission.ts'
-import { relaysFor } from '../edge-list.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
 import { regionOf } from '../region.ts'
 import {
@@ -92,4 +93,20 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
     limits: bootstrapLimits(roomConfig(c.env), wire),
   }
   return c.json(Object.assign(body, ...(await Promise.all(parts))), 200, { 'Cache-Control': 'no-store' })
+}
+
+/** Lists the edges that a client may use, the best first. `own` got this request, so it runs near the client. */
+function relaysFor(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
+  const others = named.filter(({ url }) => url !== own)
+  const mean = (1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)) / (1 + others.length)
+  // An edge with more weight has more capacity, so its relative load is lower.
+  const loadOf = (weight = 1) => mean / (mean + weight)
+  const edges = [
+    { relay: { url: own }, score: relayScore({ region, load: loadOf() }, region) },
+    ...others.map(({ url, region: place, weight }) => ({
+      relay: place === undefined ? { url } : { url, region: place },
+      score: relayScore({ region: place, load: loadOf(weight) }, region),
+    })),
+  ]
+  return edges.sort((one, other) => other.score - one.score).map(({ relay }) => relay)
 }
