@@ -1,7 +1,6 @@
 // Reads the answers of the edge. They are checked, because the edge may have another version, and peers choose names freely.
 
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
-import type { HealthPoint, HealthStatus, NetworkHealth as SaidHealth } from '../../protocol/network/health.ts'
 import { isRecord, numberOr, textOr } from './json.ts'
 
 type Json = Record<string, unknown>
@@ -11,20 +10,33 @@ const record = (value: unknown): Json => (isRecord(value) ? value : {})
 const numberOrNull = (value: unknown): number | null =>
   typeof value === 'number' && Number.isFinite(value) ? value : null
 
-export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const satisfies readonly Status[]
-export type Status = HealthStatus
-export type HistoryPoint = HealthPoint
+export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
+export type Status = (typeof STATUSES)[number]
+
+type Counts<Name extends string> = Readonly<Record<Name, number>>
+
+export interface HistoryPoint
+  extends Counts<'peers' | 'rooms' | 'messages' | 'bytes' | 'refused' | 'direct' | 'relay'> {
+  readonly atMs: number
+  readonly medianRttMs: number | null
+}
 
 /** The health of a network, as far as the page shows it. */
-export interface NetworkHealth
-  extends Pick<SaidHealth, 'status' | 'reasons' | 'peers' | 'rooms' | 'traffic'> {
+export interface NetworkHealth extends Counts<'peers' | 'rooms'> {
   readonly atMs: number
-  readonly links: Omit<SaidHealth['links'], 'oneSided'>
+  readonly status: Status
+  readonly reasons: readonly string[]
+  readonly links: Counts<'direct' | 'relay'> & {
+    readonly medianRttMs: number | null
+    readonly p95RttMs: number | null
+  }
+  readonly traffic: Counts<'messages' | 'bytes' | 'refused' | 'dropped'> & {
+    readonly windowMs: number
+    readonly successRate: number | null
+  }
   readonly refusals: readonly (readonly [code: string, count: number])[]
   /** Undefined where the edge is of a version that says nothing of it. */
-  readonly dht:
-    | Pick<SaidHealth['dht'], 'shards' | 'splits' | 'records' | 'bytes' | 'gets' | 'found' | 'puts'>
-    | undefined
+  readonly dht: Counts<'shards' | 'splits' | 'records' | 'bytes' | 'gets' | 'found' | 'puts'> | undefined
   /** Undefined where it was not asked for, as in events. */
   readonly history: readonly HistoryPoint[] | undefined
 }

@@ -1,7 +1,6 @@
 // The data of a network, kept up to date by the edge's events. If the edge has no events, the page asks again and again. It asks nothing while
 // it is hidden.
 
-import { DASHBOARD_ASKS_MS } from '../../protocol/network/limits.ts'
 import { readEvents } from '../edge/event-stream.ts'
 import { isRecord } from '../edge/json.ts'
 import { type Answer, askFor, type Failure, type Question } from '../edge/request.ts'
@@ -13,6 +12,7 @@ import {
   readTopology,
   type Topology,
 } from '../edge/responses.ts'
+import { DASHBOARD_ASKS_MS } from './limits.ts'
 
 /** How fresh what is shown is. */
 export type Freshness =
@@ -68,13 +68,6 @@ export class Feed {
   end(): void {
     this.#ended.abort()
     clearTimeout(this.#topologyDue)
-  }
-
-  /** Now, because something is different: another token, or the visitor says so. */
-  askNow(): void {
-    void this.#askHealth()
-    void this.#askTopology()
-    void this.#askQueues()
   }
 
   #path(route: string, more = ''): string {

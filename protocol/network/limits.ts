@@ -91,8 +91,6 @@ export const WATCHED_NETWORKS_MAX = 64
 export const REGISTRY_MAIL_MS = 1_000
 /** An event stream ends after this time, and the client connects again. So the edge notices closed pages by then at the latest. */
 export const WATCH_FOR_MS = 300_000
-/** How often the dashboard asks for data that events do not have: history, links and queues. */
-export const DASHBOARD_ASKS_MS = 30_000
 /** Peers whose joins and leaves an event stream reports. */
 export const WATCH_PEERS_MAX = 500
 

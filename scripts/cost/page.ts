@@ -1,11 +1,12 @@
 // Writes docs/cost.md from prices and counters, so that no figure in it is typed by hand.
 
+import { DASHBOARD_ASKS_MS } from '../../dashboard/network/limits.ts'
 import { JUDGED_EVERY_MS, LISTED_FRESH_MS } from '../../protocol/blacklist/limits.ts'
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { MAILBOX_LOT_LETTERS_MAX, REGISTRY_ASKS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { DASHBOARD_ASKS_MS, WATCH_EVERY_MS, WATCH_QUIET_MS } from '../../protocol/network/limits.ts'
+import { WATCH_EVERY_MS, WATCH_QUIET_MS } from '../../protocol/network/limits.ts'
 import { dollarsBeyond, marginalDollars, monthlyDollars, overFree } from './bill.ts'
 import { APPLICATIONS, type Application, monthOf } from './examples.ts'
 import { AS_OF, METERS, type Meter, PLAN_DOLLARS, PRICES, SOCKET_MESSAGES_IN_REQUEST } from './prices.ts'

@@ -13,6 +13,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { root } from '../../scripts/paths.ts'
+import { withDependents } from './feature-bases.ts'
 
 /** The features that have a folder in one of these layers. */
 export function featuresOf(layers: readonly string[]): readonly string[] {
@@ -21,35 +22,40 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
   return [...new Set(names)].filter((name) => !['core', 'testing'].includes(name))
 }
 
-/** Returns a feature and all that are built on it: they import its public entry. */
-function withDependents(feature: string, layers: readonly string[]): readonly string[] {
-  const dependents = featuresOf(layers).filter((other) =>
-    layers.some((layer) => sourcesOf(join(root, layer, other)).includes(`'../${feature}/index.ts'`)),
-  )
-  return [feature, ...dependents.flatMap((dependent) => withDependents(dependent, layers))]
-}
-
-function sourcesOf(folder: string): string {
-  if (!existsSync(folder)) return ''
-  const files = readdirSync(folder, { encoding: 'utf8', recursive: true })
-  return files
-    .filter((path) => path.endsWith('.ts'))
-    .map((path) => readFileSync(join(folder, path), 'utf8'))
-    .join('\n')
-}
-
 /** Copies these layers and the protocol without some features, and without those built on them. The caller deletes the copy. */
 export function copyWithout(features: readonly string[], layers: readonly string[]): string {
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
   for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml'])
     cpSync(join(root, name), join(copy, name), { recursive: true })
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
-  for (const feature of features.flatMap((each) => withDependents(each, layers)))
+  for (const feature of features.flatMap((each) => withDependents(each)))
     for (const layer of [...layers, 'protocol']) {
       rmSync(join(copy, layer, feature), { recursive: true, force: true })
       removeExports(join(copy, layer), feature)
     }
+  removeEntryPoints(copy)
+  if (layers.includes('workers')) removeObjectClasses(copy)
   return copy
+}
+
+/** Removes the entry points of deleted client features from package.json. */
+function removeEntryPoints(copy: string): void {
+  const path = join(copy, 'package.json')
+  const manifest = JSON.parse(readFileSync(path, 'utf8'))
+  for (const feature of featuresOf(['client']))
+    if (!existsSync(join(copy, 'client', feature))) delete manifest.exports[`./${feature}`]
+  writeFileSync(path, JSON.stringify(manifest))
+}
+
+/** Removes the bindings of deleted object classes from wrangler.toml. */
+function removeObjectClasses(copy: string): void {
+  const path = join(copy, 'wrangler.toml')
+  const exported = readFileSync(join(copy, 'workers', 'index.ts'), 'utf8')
+  const bindings = /^.*class_name = "(\w+)".*\n/gm
+  const left = readFileSync(path, 'utf8').replace(bindings, (line, name) =>
+    exported.includes(name) ? line : '',
+  )
+  writeFileSync(path, left)
 }
 
 /** The only lines of a layer that name a feature are exports of the files that put the layer together. */

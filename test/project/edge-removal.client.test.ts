@@ -2,7 +2,7 @@
 // still carry messages between the members of a room.
 
 import { spawnSync } from 'node:child_process'
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, it } from 'vitest'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -32,14 +32,6 @@ it.each(FEATURES)('edge without %s: compiles', (feature) => {
 
 it('edge without features: relays messages between members', async () => {
   const copy = compiledWithout(...FEATURES)
-  const config = join(copy, 'wrangler.toml')
-  const exported = readFileSync(join(copy, 'workers', 'index.ts'), 'utf8')
-  const bindings = /^.*class_name = "(\w+)".*\n/gm
-  const left = readFileSync(config, 'utf8').replace(bindings, (line, name) =>
-    exported.includes(name) ? line : '',
-  )
-  writeFileSync(config, left)
-
   const edge = await LocalEdge.start({ repository: copy })
   try {
     const health = await (await fetch(`${edge.url}/health`)).json()

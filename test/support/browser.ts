@@ -1,17 +1,21 @@
 // Real Chromium pages with the SDK, for tests. Each peer has a browser context of its own, and so
 // its own renderer process, like the browsers of different people.
 
+import { globSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { bundlePageClient } from '../../scripts/client-bundle.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
+import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
 import { cheapPlacesBundled } from './cheap-node-ids.ts'
 import type * as Sdk from './page-sdk.ts'
 
 declare global {
   /** In test pages: the SDK. */
-  var sdk: typeof Sdk
+  var sdk: typeof Sdk & PageFeatures
+  /** The exports of each feature's page-sdk.ts. */
+  interface PageFeatures {}
   /** In test processes. Starting a Chromium takes two seconds of CPU time, so the test files of a process share one. */
   var chromiumOfTests: Promise<Browser> | undefined
 }
@@ -208,8 +212,10 @@ async function published(): Promise<ReadonlyMap<string, string>> {
 }
 
 async function readable(cheapPlaces: boolean): Promise<ReadonlyMap<string, string>> {
+  const parts = globSync('test/*/page-sdk.ts', { cwd: root }).sort()
+  const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')
   const files = await bundled({
-    entryPoints: ['test/support/page-sdk.ts'],
+    stdin: { contents, resolveDir: root },
     bundle: true,
     format: 'esm',
     target: 'es2022',

@@ -1,5 +1,4 @@
-// The global `sdk` of test pages: the public API, and the entry points of features.
+// The global `sdk` of test pages: the public API. A feature adds to it in test/<feature>/page-sdk.ts.
 
 export { hostOf } from '../../client/core/features/feature-hosts.ts'
-export { openDht } from '../../client/dht/index.ts'
 export { connect, identities, WaypostError } from '../../client/index.ts'

@@ -1,0 +1,24 @@
+// Runs the real build in a copy without any feature. It fails if a build script, the command line or
+// the dashboard needs one. The other removal tests delete the features one by one.
+
+import { spawnSync } from 'node:child_process'
+import { cpSync, existsSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { root } from '../../scripts/paths.ts'
+import { copyWithout, featuresOf } from './copy-without.ts'
+
+const LAYERS = ['client', 'workers', 'durable-objects']
+
+it('build without features: makes the client, the command line, and the edge with its dashboard', () => {
+  const copy = copyWithout(featuresOf(LAYERS), LAYERS)
+  onTestFinished(() => rmSync(copy, { recursive: true, force: true }))
+  for (const name of ['cli', 'dashboard', 'scripts', 'tsconfig.build.json'])
+    cpSync(join(root, name), join(copy, name), { recursive: true })
+
+  const options = { cwd: copy, encoding: 'utf8', timeout: 100_000 } as const
+  const { status, stdout, stderr } = spawnSync(process.execPath, ['scripts/build.ts'], options)
+  expect(status, stdout + stderr).toBe(0)
+  for (const file of ['client/index.js', 'client/index.d.ts', 'cli/index.js', 'edge/index.js'])
+    expect(existsSync(join(copy, 'dist', file)), file).toBe(true)
+})

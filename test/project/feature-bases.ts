@@ -1,0 +1,16 @@
+// Declares the bases of features. A feature may import only its bases, and is deleted with them.
+
+/** A feature without a line here is built on the core alone. */
+export const BASES: Readonly<Record<string, readonly string[]>> = {
+  ipfs: ['dht'],
+  mesh: ['dht'],
+  network: ['blacklist', 'dht', 'mail'],
+  'peer-exchange': ['dht'],
+}
+
+/** Returns a feature and all features that are built on it. A cycle in `BASES` throws. */
+export function withDependents(feature: string, below: readonly string[] = []): readonly string[] {
+  if (below.includes(feature)) throw new Error(`features are built on each other: ${below.join(', ')}`)
+  const dependents = Object.keys(BASES).filter((other) => BASES[other]?.includes(feature))
+  return [feature, ...dependents.flatMap((dependent) => withDependents(dependent, [...below, feature]))]
+}
