@@ -75,6 +75,6 @@ function join(
   }
 }
 
-export const joinNewRoom = join('join/new-room', 1.2, intoNew)
+export const joinNewRoom = join('join/new-room', 1.1, intoNew)
 /** Compares a join to a room with members with a bare join to a new room. */
 export const joinLiveRoom = join('join/live-room', 0.6, intoLive)

@@ -28,7 +28,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   ...dht,
   browserTimes,
   besidePeerjs,
-  streams,
+  ...streams,
   handshake,
   balance,
 ]

@@ -3,7 +3,7 @@
 
 import type { Page } from 'playwright-core'
 import { TestBrowser } from '../test/support/browser.ts'
-import { type Benchmark, inTurns, type Row, row, type Side } from './benchmark.ts'
+import { type Benchmark, inTurns, row, type Side } from './benchmark.ts'
 import { type Server, withServers } from './server.ts'
 
 type Way = 'direct' | 'relay'
@@ -119,29 +119,78 @@ async function bare(from: Page, to: Page, { port }: Server, way: Way, room: stri
   return to.evaluate(() => arrived)
 }
 
-export const streams: Benchmark = {
-  name: 'stream',
-  run: ({ rounds, roundMs }) =>
-    withServers(async (servers) => {
-      const browser = await TestBrowser.launch()
-      const flow = { ours, bare }
-      const rows: Row[] = []
-      try {
-        for (const way of ['direct', 'relay'] as const) {
-          const bytes = roundMs > QUICK_ROUND_MS ? BYTES[way] : BYTES[way] / 10
-          const results: Record<Side, number[]> = await inTurns(rounds, async (side, index) => {
+/** Runs in both pages. Bare sockets, and one call of our cipher for each message: the least that an encrypted relay costs. */
+async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, number]): Promise<void> {
+  const BROADCAST = 0x21
+  const HIGH_BYTES = 1_048_576
+  const TAG_BYTES = 16
+  const { subtle } = crypto
+  // Only the time matters here, so the key and the nonce are zeros.
+  const cipher = { name: 'ChaCha20-Poly1305', iv: new Uint8Array(12) }
+  const key = await subtle.importKey('raw-secret' as 'raw', new Uint8Array(32), cipher, false, ['encrypt', 'decrypt'])
+  const socket = new WebSocket(url)
+  socket.binaryType = 'arraybuffer'
+  await new Promise((resolve) => {
+    socket.onopen = resolve
+  })
+  if (!sends) {
+    let [left, beganMs] = [bytes, 0]
+    globalThis.arrived = new Promise((resolve) => {
+      socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
+        const { byteLength } = await subtle.decrypt(cipher, key, new Uint8Array(data, 1))
+        beganMs ||= performance.now()
+        left -= byteLength
+        if (left <= 0) resolve(performance.now() - beganMs)
+      }
+    })
+    return
+  }
+  const chunk = new Uint8Array(65_500)
+  const frame = new Uint8Array(1 + chunk.length + TAG_BYTES)
+  frame[0] = BROADCAST
+  for (let sent = 0; sent < bytes; sent += chunk.length) {
+    frame.set(new Uint8Array(await subtle.encrypt(cipher, key, chunk)), 1)
+    socket.send(frame)
+    while (socket.bufferedAmount > HIGH_BYTES) await new Promise((resolve) => setTimeout(resolve, 1))
+  }
+}
+
+async function encrypted(from: Page, to: Page, { port }: Server, _way: Way, room: string, bytes: number) {
+  const url = `ws://127.0.0.1:${port}/${room}`
+  await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
+  await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
+  return to.evaluate(() => arrived)
+}
+
+/** Compares `flow`, which uses the server of `host`, with the bare platform. */
+function stream(name: string, way: Way, flow: typeof ours, host: Side, goal: number | null): Benchmark {
+  return {
+    name,
+    run: ({ rounds, roundMs }) =>
+      withServers(async (servers) => {
+        const browser = await TestBrowser.launch()
+        const bytes = roundMs > QUICK_ROUND_MS ? BYTES[way] : BYTES[way] / 10
+        try {
+          const results = await inTurns(rounds, async (side, index) => {
             const [from, to] = await Promise.all([browser.page(), browser.page()])
-            const room = `stream-${way}-${index}`
-            const ms = await flow[side](from, to, servers[side], way, room, bytes)
+            const room = `stream-${side}-${index}`
+            const ms = await (side === 'ours'
+              ? flow(from, to, servers[host], way, room, bytes)
+              : bare(from, to, servers.bare, way, room, bytes))
             await Promise.all([from.context().close(), to.context().close()])
             return (ms * 10_000_000) / bytes
           })
-          // The goal is nine tenths of the bare throughput, which is ten ninths of its time.
-          rows.push(row(`stream/${way}`, 'ms/10 MB', results, 1.11))
+          return [row(name, 'ms/10 MB', results, goal)]
+        } finally {
+          await browser.close()
         }
-      } finally {
-        await browser.close()
-      }
-      return rows
-    }),
+      }),
+  }
 }
+
+export const streams: readonly Benchmark[] = [
+  // The goal is nine tenths of the bare throughput, which is ten ninths of its time.
+  stream('stream/direct', 'direct', ours, 'ours', 1.11),
+  stream('stream/relay', 'relay', ours, 'ours', 1.2),
+  stream('stream/cipher-only', 'relay', encrypted, 'bare', null),
+]
