@@ -127,7 +127,10 @@ async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, n
   const { subtle } = crypto
   // Only the time matters here, so the key and the nonce are zeros.
   const cipher = { name: 'ChaCha20-Poly1305', iv: new Uint8Array(12) }
-  const key = await subtle.importKey('raw-secret' as 'raw', new Uint8Array(32), cipher, false, ['encrypt', 'decrypt'])
+  const key = await subtle.importKey('raw-secret' as 'raw', new Uint8Array(32), cipher, false, [
+    'encrypt',
+    'decrypt',
+  ])
   const socket = new WebSocket(url)
   socket.binaryType = 'arraybuffer'
   await new Promise((resolve) => {

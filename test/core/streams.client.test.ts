@@ -62,6 +62,17 @@ async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; ca
 }
 
 describe('stream', () => {
+  it('stream: a Buffer can be used again after its write has resolved', async () => {
+    const { alice, bob } = await pair()
+    const [ours, theirs] = await opened(alice, bob)
+    const writer = ours.writable.getWriter()
+    const buffer = Buffer.alloc(20_000, 1)
+    await writer.write(buffer)
+    buffer.fill(2)
+    const [received] = await Promise.all([allOf(theirs.readable), writer.close()])
+    expect(Buffer.compare(received, Buffer.alloc(20_000, 1))).toBe(0)
+  })
+
   it('stream: carries bytes in both directions', async () => {
     const { alice, bob } = await pair()
     bob.room.channel('test').on('stream', async ({ readable, writable }, { from }) => {

@@ -192,8 +192,8 @@ export class PeerStream implements WaypostStream {
   }
 }
 
+/** Returns a plain Uint8Array, because `slice` of Node's Buffer does not copy. */
 function bytesOf(chunk: unknown): Uint8Array {
-  if (chunk instanceof Uint8Array) return chunk
   if (chunk instanceof ArrayBuffer) return new Uint8Array(chunk)
   if (ArrayBuffer.isView(chunk)) return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength)
   throw new TypeError('a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer')

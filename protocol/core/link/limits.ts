@@ -21,6 +21,8 @@ export const LINK_TTL_MS = 300_000
 export const ACK_SPACING_MS = 10
 /** The same for streams, which do not wait for single acknowledgements. Each costs both pages as much as a small message. */
 export const STREAMS_ACK_SPACING_MS = 40
+/** This many bytes are acknowledged at once. Otherwise a fast sender would wait with a full window. */
+export const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 /** Fragments are sent again after twice the round trip without an acknowledgement, within these limits. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000

@@ -16,6 +16,7 @@ import { encodeInPieces, tryDecode } from '../wire/codec.ts'
 import { LANE } from '../wire/frame-registry.ts'
 import type { Lane, LinkAckFrame, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
 import {
+  ACK_AFTER_BYTES,
   ACK_SPACING_MS,
   LINK_OVERHEAD_BYTES,
   LINK_WINDOW_BYTES,
@@ -322,7 +323,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const receiving = this.#receiving
     const state = receiving?.lanes[lane]
     if (path === undefined || receiving === undefined || state === undefined) return
-    if (nowMs - this.#acknowledgedAtMs[lane] < spacingOf(lane)) return
+    const isEarly = nowMs - this.#acknowledgedAtMs[lane] < spacingOf(lane)
+    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) return
+    state.unacknowledgedBytes = 0
     this.#owed.delete(lane)
     this.#acknowledgedAtMs[lane] = nowMs
     const way = path === 'webrtc' ? this.#direct?.up : this.#relayUp

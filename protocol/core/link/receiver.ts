@@ -22,6 +22,8 @@ export interface Held {
 export type Taken = { readonly messages: Uint8Array[]; readonly drop?: DropReason }
 
 export class ReceivingLane {
+  /** Bytes accepted since the last acknowledgement. */
+  unacknowledgedBytes = 0
   readonly #held: Held
   #next: number
   readonly #early = new Map<number, LinkDataFrame>()
@@ -51,6 +53,7 @@ export class ReceivingLane {
     if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
     this.#early.set(frame.seq, { ...frame, fragment: alone(frame.fragment) })
     this.#earlyBytes += costOf(frame.fragment)
+    this.unacknowledgedBytes += frame.fragment.length
     const messages: Uint8Array[] = []
     let tooLarge = false
     for (let next = this.#takeEarly(); next !== undefined; next = this.#takeEarly()) {

@@ -41,7 +41,11 @@ interface Unsettled {
 const IDS_END = 2 ** 32
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
-  readonly wakeAtMs = undefined
+  /**
+   * Set after a full message. The rest of a write waits until then for the next write. Otherwise
+   * each write of 64 KiB would need two messages.
+   */
+  wakeAtMs: number | undefined
   readonly #instance: number
   readonly #firstOfPeer: number
   readonly #streams = new Map<number, Stream>()
@@ -99,10 +103,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     return { pending: found?.pendingBytes ?? 0, unread: found?.unreadBytes ?? 0 }
   }
 
-  receive(input: StreamsInput, _nowMs: number): readonly StreamsEffect[] {
+  receive(input: StreamsInput, nowMs: number): readonly StreamsEffect[] {
     this.#effects = []
     this.#receive(input)
-    this.#pump()
+    this.#pump(nowMs)
     return this.#effects
   }
 
@@ -115,6 +119,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       case 'abandoned':
         return this.#abandoned()
       case 'wake':
+        this.wakeAtMs = undefined
         return
       default: {
         const stream = this.#streams.get(input.stream)
@@ -309,19 +314,21 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   // ---- to the lane --------------------------------------------------------------------------------------------
 
-  #pump(): void {
+  #pump(nowMs: number): void {
+    if (this.#unsettled.size === 0) this.wakeAtMs = undefined
     while (
       this.#unsettled.size < STREAMS_UNSETTLED_MESSAGES_MAX &&
       this.#unsettledBytes < STREAMS_UNSETTLED_BYTES_MAX
     ) {
       // While the lane is busy, small amounts wait for more data.
-      const patient = this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
+      const patient = this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
       // After giving up, messages are for any instance of the peer.
       const to = this.#heard ? (this.#peer ?? 0) : 0
       const made = this.#make.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
       if (made === undefined) return
       this.#helloDue = false
       const { message, ends, drained, told } = made
+      if (message.length === STREAMS_MESSAGE_BYTES_MAX) this.wakeAtMs = nowMs + 1
       const token = ++this.#tokens
       this.#unsettled.set(token, { bytes: message.length, ends })
       this.#unsettledBytes += message.length

@@ -86,15 +86,15 @@ export class MessageBuilder {
    */
   next(from: number, to: number, how: { patient: boolean; evenEmpty: boolean }): Made | undefined {
     const head = this.#ring.at(0)
-    const writer = new Writer(
-      head && head.pendingBytes > TURN_BYTES / 2 ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES,
-    )
+    const waits = how.patient && this.#mayWait()
+    const isLarge = !waits && head !== undefined && head.pendingBytes > TURN_BYTES / 2
+    const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
     const making: Making = { writer, ends: [], drained: [], told: [] }
     writeHeader(from, to, writer)
     if (this.over !== undefined) writeFrame(this.over, writer)
     this.over = undefined
     this.#writeRefusals(making)
-    if (this.#writeTold(making) && !(how.patient && this.#mayWait())) this.#writeTurns(making)
+    if (this.#writeTold(making) && !waits) this.#writeTurns(making)
     if (writer.length === HEADER_BYTES && !how.evenEmpty) return undefined
     return { ...making, message: writer.done() }
   }
@@ -132,7 +132,8 @@ export class MessageBuilder {
 
   #mayWait(): boolean {
     const [head, second] = [this.#ring.at(0), this.#ring.at(1)]
-    return head !== undefined && second === undefined && head.pendingBytes < TURN_BYTES && !head.endReady
+    if (head === undefined || second !== undefined) return false
+    return head.pendingBytes < TURN_BYTES && !head.full && !head.endReady
   }
 
   #writeTurns(making: Making): void {

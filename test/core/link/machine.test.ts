@@ -9,7 +9,7 @@ import {
   RESEND_MIN_MS,
 } from '../../../protocol/core/link/limits.ts'
 import { MIB } from '../../../protocol/core/units.ts'
-import { World } from './simulation.ts'
+import { FAIR, World } from './simulation.ts'
 
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length
 
@@ -43,6 +43,14 @@ describe('message', () => {
     expect(world.b.texts('control')).toEqual(['large'])
     expect(world.a.outcomes.get(token)).toBe('acknowledged')
     expect(world.b.drops).toEqual([])
+  })
+
+  it('message: half a window of data is acknowledged without waiting', () => {
+    const world = new World()
+    world.opens('relay')
+    world.sends(world.a, 'large', { lane: 'streams', bytes: 0.75 * LINK_WINDOW_BYTES })
+    world.after(2 * FAIR.delayMs)
+    expect(world.a.machine.flyingBytes).toBeLessThan(LINK_WINDOW_BYTES / 4)
   })
 
   it('message: can be empty', () => {

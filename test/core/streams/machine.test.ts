@@ -66,6 +66,19 @@ describe('stream', () => {
     expect(a.sizes.length).toBeLessThan(5_000_000 / 30_000)
   })
 
+  it('large writes: the rest of one shares a message with the next, or is sent after a millisecond', () => {
+    const id = opened(a)
+    a.writes(id, 1_000_000)
+    streams.world.after(3_000)
+    a.sizes.length = 0
+    for (let i = 0; i < 4; i++) a.writes(id, 65_536)
+    expect(a.sizes).toHaveLength(4)
+    expect(a.machine.wakeAtMs).toBe(streams.world.nowMs + 1)
+    a.give({ kind: 'wake' })
+    expect(a.machine.heldBytes(id).pending).toBe(0)
+    expect(a.machine.wakeAtMs).toBeUndefined()
+  })
+
   it('unread stream: holds only its first window, and delays no other stream', () => {
     b.reading = false
     const stuck = opened(a)
@@ -178,13 +191,13 @@ describe('many streams', () => {
   it('streams: share the link equally by bytes, whatever the size of their writes', () => {
     const large = opened(a)
     const small = opened(a)
-    a.writes(large, 8_000_000)
-    for (let i = 0; i < 8_000; i++) a.writes(small, 1_000)
+    a.writes(large, 12_000_000)
+    for (let i = 0; i < 12_000; i++) a.writes(small, 1_000)
     streams.world.after(100)
     const received = () => [knows(b, large).in.received, knows(b, small).in.received] as const
     while (Math.min(...received()) < 2_000_000) streams.world.after(10)
     const before = received()
-    while (Math.max(...received()) < 7_500_000) streams.world.after(10)
+    while (Math.max(...received()) < 11_000_000) streams.world.after(10)
     const [one, two] = [received()[0] - before[0], received()[1] - before[1]]
     expect(one / two).toBeGreaterThan(0.9)
     expect(one / two).toBeLessThan(1.1)
