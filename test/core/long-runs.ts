@@ -3,21 +3,23 @@
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
 import { playSchedules } from '../sim/play-schedules.ts'
-import type { LongRun, LongRuns } from '../support/long-run.ts'
+import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { floodAsAProgram } from './flood/program.ts'
 import { balanceReport } from './load-balancing/report.ts'
 
+function vitest(args: readonly string[], variables: Record<string, number>): LongRunResult {
+  const { status } = spawnSync('vitest', ['run', ...args], {
+    cwd: root,
+    env: Object.assign({}, process.env, variables),
+    stdio: 'inherit',
+    shell: process.platform === 'win32',
+  })
+  return { faults: status === 0 ? [] : [`vitest run ${args.join(' ')} failed`], counts: {} }
+}
+
 /** Runs a test of `npm test` with a larger size. */
 function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongRun['run'] {
-  return (size) => {
-    const { status } = spawnSync('vitest', ['run', `test/core/${file}.test.ts`], {
-      cwd: root,
-      env: { ...process.env, [variable]: String(size) },
-      stdio: 'inherit',
-      shell: process.platform === 'win32',
-    })
-    return { faults: status === 0 ? [] : [`${file} failed`], counts: {} }
-  }
+  return (size) => vitest([`test/core/${file}.test.ts`], { [variable]: size })
 }
 
 export const runs: LongRuns = {
@@ -25,6 +27,11 @@ export const runs: LongRuns = {
   links: { size: 10_000, run: (count, options) => playSchedules('town', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
+  /** Runs each random property of all machines with a new seed, for up to this many milliseconds. */
+  properties: {
+    size: 10_000,
+    run: (ms, { seed }) => vitest(['--project', 'machines'], { PROPERTY_MS: ms, PROPERTY_SEED: seed }),
+  },
   /** Sends this many times as many hostile frames to a room as `npm test`. */
   fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
   /** Joins this many members to one room. */

@@ -1,6 +1,11 @@
-// Limits the time of each random property, so that `npm test` is quick. `npm run test:long -- FEATURE --properties` lifts the limit.
+// Gives random properties a fixed seed and a time limit, so that `npm test` is repeatable and quick.
+// `npm run test:long -- core --properties` tries a new seed for longer.
 
 import fc from 'fast-check'
 
-const limitMs = Number(process.env.PROPERTY_MS ?? 500)
-fc.configureGlobal({ interruptAfterTimeLimit: limitMs, markInterruptAsFailure: false })
+const { PROPERTY_MS = 500, PROPERTY_SEED = 1 } = process.env
+fc.configureGlobal({
+  seed: Number(PROPERTY_SEED),
+  interruptAfterTimeLimit: Number(PROPERTY_MS),
+  markInterruptAsFailure: false,
+})

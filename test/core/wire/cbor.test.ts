@@ -8,6 +8,9 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/wire/cbor.ts'
 const arriving = (value: unknown) => decodeCbor(encodeCbor([value], 'message'))[0]
 const hex = (value: unknown) => Buffer.from(encodeCbor([value], 'message')).toString('hex')
 
+/** The encoder refuses the key `__proto__`, which fast-check sometimes generates. */
+const key = fc.string().filter((name) => name !== '__proto__')
+
 class Player {
   name = 'Ada'
 }
@@ -71,6 +74,7 @@ describe('value that arrives as it was sent', () => {
 
   it('values: arrive unchanged, whatever their shape', () => {
     const value = fc.anything({
+      key,
       withBigInt: true,
       withDate: true,
       withMap: true,
@@ -160,7 +164,7 @@ describe('bytes of a hostile peer', () => {
     const anyBytes = fc.uint8Array({ maxLength: 60 })
     const flipped = fc
       .tuple(
-        fc.anything({ withMap: true, withSet: true, withBigInt: true }),
+        fc.anything({ key, withMap: true, withSet: true, withBigInt: true }),
         fc.nat(),
         fc.integer({ min: 1, max: 255 }),
       )
