@@ -86,7 +86,7 @@ for (const { fullName, status, failureMessages } of results.testResults.flatMap(
   (file) => file.assertionResults,
 ))
   if (status === 'passed' && (failureMessages ?? []).length > 0)
-    summary.push(`passed when tried again: ${fullName}`)
+    summary.push(`passed when tried again: ${fullName}\n     ${failureMessages?.[0]?.split('\n')[0]}`)
 console.log(`\n${summary.join('\n')}\n     ${'all'.padEnd(10)} ${seconds(startedMs)}`)
 const failed = isGood ? results.numFailedTests : Math.max(1, results.numFailedTests)
 console.log(`${results.numPassedTests} passed, ${failed} failed`)

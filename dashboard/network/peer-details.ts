@@ -19,6 +19,7 @@ export class PeerDetails {
     { class: 'empty' },
     'Choose a peer in the graph or in the list to see more about it.',
   )
+  readonly #left = make('p', { class: 'empty', role: 'status' })
   readonly #facts = make('dl')
   readonly #links = make('ul', { class: 'peer-links' })
   readonly #asked = make('p', { class: 'empty', role: 'status' })
@@ -34,6 +35,7 @@ export class PeerDetails {
       { class: 'details', role: 'region', tabindex: '0', 'aria-labelledby': 'details-title' },
       this.#title,
       this.#hint,
+      this.#left,
       this.#facts,
       this.#links,
       this.#asked,
@@ -63,14 +65,12 @@ export class PeerDetails {
     const at = topology?.peers.findIndex(({ id }) => id === this.#id) ?? -1
     const peer = topology?.peers[at]
     this.#hint.hidden = this.#id !== undefined
+    setText(this.#left, this.#id !== undefined && peer === undefined ? 'This peer has left.' : '')
     this.#facts.hidden = peer === undefined
     this.#links.hidden = peer === undefined
     if (this.#id === undefined) return setText(this.#title, 'No peer chosen')
     setText(this.#title, `Peer ${shortId(this.#id)}`)
-    if (topology === undefined || peer === undefined) {
-      setText(this.#asked, 'This peer has left.')
-      return
-    }
+    if (topology === undefined || peer === undefined) return
     const links = topology.links.filter(({ a, b }) => a === at || b === at)
     const direct = links.filter(({ path }) => path === 'direct').length
     const rooms = peer.rooms.map((room) => roomWords(topology, room))

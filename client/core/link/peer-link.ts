@@ -314,6 +314,7 @@ export class PeerLink implements Tab, ConnectableLink {
 
   async #loadNegotiation(): Promise<void> {
     const direct = await this.#options.loadDirect()
+    this.#loading = undefined // If the download failed, the next message tries again.
     if (!this.isClosed) this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
   }
 
