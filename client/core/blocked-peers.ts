@@ -1,24 +1,42 @@
 // Peers that the application blocked. An identity that is kept on this device remembers them.
 
 import { parsePeerId } from '../../protocol/core/peer-id.ts'
+import type { RoomMembers } from './api/room.ts'
+import type { Fields } from './api/types.ts'
 import type { ClientParts } from './client-parts.ts'
+import type { Links } from './link/links.ts'
+import type { ActiveRoom } from './room/active-room.ts'
 
 /** Keys of the storage: this, and the id of a blocked peer. */
 const BLOCKED = 'blocked/'
 
 interface BlockingClient {
   readonly parts: ClientParts
-  setBlocked(peer: string, isBlocked: boolean): void
+  readonly links: Links
+  readonly rooms: ReadonlyMap<string, ActiveRoom>
+  readonly views: ReadonlyMap<string, RoomMembers<Fields>>
 }
 
 export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
   parsePeerId(peer) // Throws if it is no id.
-  client.setBlocked(peer, isBlocked)
+  setBlocked(client, peer, isBlocked)
   await client.parts.storage.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }
 
 /** Blocks the peers that this identity blocked before. */
 export async function restoreBlocked(client: BlockingClient): Promise<void> {
   for (const [key] of await client.parts.storage.list(BLOCKED))
-    client.setBlocked(key.slice(BLOCKED.length), true)
+    setBlocked(client, key.slice(BLOCKED.length), true)
+}
+
+/** Hides the tabs of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
+function setBlocked({ links, rooms, views }: BlockingClient, peer: string, isBlocked: boolean): void {
+  if (links.blocked.has(peer) === isBlocked) return
+  if (isBlocked) links.blocked.add(peer)
+  else links.blocked.delete(peer)
+  for (const link of links.all.values()) if (link.id === peer) link.closeDirect()
+  for (const [name, view] of views) {
+    const tabs = (rooms.get(name)?.members ?? []).filter(({ id }) => id === peer)
+    for (const tab of tabs) isBlocked ? view.departed(tab) : view.unhidden(tab)
+  }
 }

@@ -1,8 +1,8 @@
 // Chooses the cryptography of this page or process, once for all of its clients.
 
+import { nativeSuite } from '../../protocol/core/crypto/native-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { chooseSuite } from '../../protocol/core/crypto/suite-selector.ts'
 
 let chosen: Promise<Suite> | undefined
 
@@ -11,6 +11,8 @@ export function openSuite(): Promise<Suite> {
   // A page on plain http has no `crypto.subtle`.
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  chosen ??= chooseSuite({ subtle, random })
+  chosen ??= nativeSuite(subtle as Subtle, random).catch(async () =>
+    (await import('../../protocol/core/crypto/suite-selector.ts')).chooseSuite({ subtle, random }),
+  )
   return chosen
 }

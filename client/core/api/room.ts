@@ -6,7 +6,6 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
 import type { Links } from '../link/links.ts'
@@ -242,24 +241,9 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   }
 
   #openRoster(): Promise<RosterPresence> {
-    this.#roster ??= import('./roster-presence.ts').then(({ RosterPresence }) => {
-      const keys = this.#channels.openReserved('presence-key')
-      const { suite, identity: self } = this.#client.parts
-      const members = this.#members
-      const roster = new RosterPresence(suite, self, {
-        get isFirst() {
-          return [...members.keys()].every((connectionId) => self.connectionId < connectionId)
-        },
-        askForKey: (to, id) => keys.request(id, { to }),
-        publish: (metadata) => this.#active.connection.give({ kind: 'describe', metadata }),
-        received: (tab, bytes) => {
-          const member = members.get(tab.connectionId)
-          if (member !== undefined) this.#receivePresence(member, ['', ...decodeCbor(bytes)])
-        },
-      })
-      keys.on('message', (id) => roster.keyOf(id))
-      return roster
-    })
+    this.#roster ??= import('./roster-presence.ts').then(({ openRosterPresence }) =>
+      openRosterPresence(this, this.#client.parts, this.#active.connection, this.#channels),
+    )
     return this.#roster
   }
 

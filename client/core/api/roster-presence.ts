@@ -4,7 +4,12 @@
 import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import type { ClientParts } from '../client-parts.ts'
+import type { RoomConnection } from '../room/room-connection.ts'
 import type { Tab } from '../types.ts'
+import type { ChannelMessage } from './channel-owner.ts'
+import type { Channels } from './channels.ts'
 
 /** The start of the key's hash, so a member cannot give a wrong key for an id. */
 const KEY_ID_BYTES = 8
@@ -131,6 +136,33 @@ export class RosterPresence {
     const presence = await aead.open(nonce, addressOf(tab), sealed.slice(SEALED_AT))
     if (presence !== undefined) this.#owner.received(tab, presence)
   }
+}
+
+interface PresenceRoom {
+  readonly everyone: readonly Tab[]
+  receive(message: Omit<ChannelMessage<unknown>, 'from'>): unknown
+}
+
+export function openRosterPresence<From>(
+  room: PresenceRoom,
+  { suite, identity }: Pick<ClientParts, 'identity' | 'suite'>,
+  connection: RoomConnection,
+  channels: Channels<From>,
+): RosterPresence {
+  const keys = channels.openReserved('presence-key')
+  const roster = new RosterPresence(suite, identity, {
+    get isFirst() {
+      return room.everyone.every(({ connectionId }) => identity.connectionId < connectionId)
+    },
+    askForKey: (to, id) => keys.request(id, { to }),
+    publish: (metadata) => connection.give({ kind: 'describe', metadata }),
+    received: (tab, bytes) => {
+      if (connection.machine.roster.of(tab.connectionId) === undefined) return
+      room.receive({ tab, values: ['', ...decodeCbor(bytes)], via: 'relay', size: bytes.length })
+    },
+  })
+  keys.on('message', (id) => roster.keyOf(id))
+  return roster
 }
 
 function keyIdOf(sealed: Uint8Array): string {

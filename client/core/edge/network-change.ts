@@ -7,16 +7,12 @@ export function watchNetwork(changed: () => void): () => void {
     if (!document.hidden) changed()
   }
   const { connection } = navigator as Navigator & { connection?: EventTarget }
-  window.addEventListener('online', changed)
-  window.addEventListener('pageshow', changed)
-  document.addEventListener('resume', changed)
-  document.addEventListener('visibilitychange', visible)
-  connection?.addEventListener('change', changed)
-  return () => {
-    window.removeEventListener('online', changed)
-    window.removeEventListener('pageshow', changed)
-    document.removeEventListener('resume', changed)
-    document.removeEventListener('visibilitychange', visible)
-    connection?.removeEventListener('change', changed)
-  }
+  const watching = new AbortController()
+  const until = { signal: watching.signal }
+  window.addEventListener('online', changed, until)
+  window.addEventListener('pageshow', changed, until)
+  document.addEventListener('resume', changed, until)
+  document.addEventListener('visibilitychange', visible, until)
+  connection?.addEventListener('change', changed, until)
+  return () => watching.abort()
 }

@@ -87,11 +87,6 @@ export class PeerLink implements Tab, ConnectableLink {
     return this.#rooms.size > 0
   }
 
-  /** Features use only direct paths to a tab that the application has not met, so that they cost the edge nothing. */
-  get isForFeatures(): boolean {
-    return this.isReachable && (this.isMet || this.via === 'direct')
-  }
-
   /** A room counts before there are keys: a message that is sent now will take it. */
   get via(): LinkVia | undefined {
     return this.#link.path === undefined ? this.#relay && 'relay' : viaOf(this.#link.path)

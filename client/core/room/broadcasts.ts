@@ -1,6 +1,6 @@
 // Messages to all members of one room: runs their encryption, and sends what it asks for in order. Loaded with the first such message.
 
-import { GroupSession } from '../../../protocol/core/crypto/broadcast/group-session.ts'
+import { GroupSession, roomOfService } from '../../../protocol/core/crypto/broadcast/group-session.ts'
 import type { BroadcastEffect } from '../../../protocol/core/crypto/broadcast/types.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DropReason } from '../../../protocol/core/drops.ts'
@@ -35,7 +35,7 @@ export interface BroadcastOwner {
   readonly parts: ClientParts
   readonly links: Links
   /** Receives a message that was sent to all members. */
-  receiveBroadcast(from: Tab, bytes: Uint8Array): void
+  receiveIndirect(from: Tab, bytes: Uint8Array, via: 'relay'): unknown
   dropped(reason: DropReason): void
 }
 
@@ -147,8 +147,9 @@ export class Broadcasts {
 export function openBroadcasts(
   { name, connection }: { readonly name: string; readonly connection: RoomConnection },
   members: readonly Tab[],
-  { parts, links, receiveBroadcast, dropped }: BroadcastOwner,
+  owner: BroadcastOwner,
 ): Promise<Broadcasts> {
+  const { parts, links, dropped } = owner
   return Broadcasts.open({
     suite: parts.suite,
     network: parts.network,
@@ -161,8 +162,22 @@ export function openBroadcasts(
     receive: (member, bytes) => {
       const from = links.all.get(member)
       if (from === undefined) dropped('unknown-peer')
-      else receiveBroadcast(from, bytes)
+      else owner.receiveIndirect(from, bytes, 'relay')
     },
     dropped,
   })
+}
+
+interface KeyReceiver extends BroadcastOwner {
+  readonly rooms: ReadonlyMap<string, { openBroadcasts(): Promise<Broadcasts> }>
+}
+
+/** Gives a member's message about broadcast keys to the room that it names. */
+export async function receiveKey(client: KeyReceiver, from: Tab, bytes: Uint8Array): Promise<void> {
+  const tag = roomOfService(bytes)
+  for (const room of client.rooms.values()) {
+    const broadcasts = await room.openBroadcasts()
+    if (broadcasts.tag === tag) return broadcasts.receiveFromLink(from.connectionId, bytes)
+  }
+  client.dropped('wrong-room') // We may have left it.
 }

@@ -1,6 +1,11 @@
 // The streams of a client, by link. Loaded when the first one is opened, here or by a peer.
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
+import { WaypostError } from '../../../protocol/core/errors.ts'
+import type { Channels } from '../api/channels.ts'
+import { type IncomingStream, receiveStream } from '../api/transfers.ts'
+import type { Contact } from '../api/types.ts'
+import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { Tab, WaypostStream } from '../types.ts'
 import { LinkStreams } from './link-streams.ts'
@@ -8,13 +13,19 @@ import { LinkStreams } from './link-streams.ts'
 /** How long `close()` waits for peers to learn that streams have ended. */
 const FAREWELL_MS = 1_000
 
+/** Streams of channels. Features have labels of their own. */
+const CHANNEL_STREAM = 'waypost/channel'
+
 /** Receives a stream that a peer opened. */
 export type StreamHandler = (stream: WaypostStream, from: Tab) => void
 
 export interface StreamsOwner {
   readonly parts: { readonly identity: Pick<Tab, 'connectionId'> }
   /** The receivers of streams by label. Streams with other labels are refused. */
-  readonly streamHandlers: ReadonlyMap<string, StreamHandler>
+  readonly streamHandlers: Map<string, StreamHandler>
+  readonly links: Links
+  readonly channels: Channels<Contact>
+  readonly views: ReadonlyMap<string, { receiveStream(from: Tab, incoming: IncomingStream): void }>
   dropped(reason: DropReason): void
 }
 
@@ -24,6 +35,28 @@ export class Streams {
 
   constructor(owner: StreamsOwner) {
     this.#owner = owner
+    owner.streamHandlers.set(CHANNEL_STREAM, (stream, from) => void this.#receiveForChannel(stream, from))
+  }
+
+  openForChannel({ connectionId }: Tab, signal: AbortSignal | undefined): WaypostStream {
+    const link = this.#owner.links.all.get(connectionId)
+    if (link === undefined) throw new WaypostError('peer-unreachable', 'the peer has left')
+    return this.open(CHANNEL_STREAM, link, signal)
+  }
+
+  async #receiveForChannel(stream: WaypostStream, from: Tab): Promise<void> {
+    const { views, links, channels, dropped } = this.#owner
+    try {
+      const incoming = await receiveStream(stream)
+      const view = views.get(incoming.room)
+      if (links.blocked.has(from.id)) stream.reset()
+      else if (view !== undefined) view.receiveStream(from, incoming)
+      else if (incoming.room === '') channels.receiveStream(incoming, { id: from.id })
+      else stream.reset()
+    } catch {
+      dropped('malformed')
+      stream.reset()
+    }
   }
 
   open(label: string, link: PeerLink, signal?: AbortSignal): WaypostStream {

@@ -1,5 +1,7 @@
-// Chooses who computes each algorithm: the platform if it has the algorithm, else JavaScript, which is loaded then.
+// Chooses the implementation of each algorithm: the platform's if it has one, else JavaScript.
 
+import { mixedKem, nativeLattice, noblesLattice, pureKem } from './hybrid-kem.ts'
+import { pureAead, pureHash, pureSignatures } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import type { Backend, Kem, Suite } from './suite.ts'
 import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto.ts'
@@ -23,27 +25,11 @@ export async function chooseSuite(options: SuiteOptions): Promise<Suite> {
   const { random, subtle, prefer = 'native' } = options
   const native = prefer === 'native' ? subtle : undefined
   const withSubtle = prefer === 'pure' ? undefined : subtle
-  const noble = () => import('./noble.ts')
   // All at once, because a platform answers from several threads.
   const [hash, aead, signatures, kem] = await Promise.all([
-    choose(
-      withSubtle,
-      nativeHash,
-      async () => {},
-      async () => (await noble()).pureHash,
-    ),
-    choose(
-      native,
-      nativeAead,
-      (aead) => aead.key(PROBE),
-      async () => (await noble()).pureAead,
-    ),
-    choose(
-      native,
-      nativeSignatures,
-      (signatures) => signatures.signingKey(PROBE),
-      async () => (await noble()).pureSignatures(random),
-    ),
+    choose(withSubtle, nativeHash, async () => {}, pureHash),
+    choose(native, nativeAead, (aead) => aead.key(PROBE), pureAead),
+    choose(native, nativeSignatures, (signatures) => signatures.signingKey(PROBE), pureSignatures(random)),
     chooseKem(native, withSubtle, random),
   ])
   return {
@@ -60,10 +46,10 @@ async function choose<Part>(
   subtle: Subtle | undefined,
   open: (subtle: Subtle) => Part,
   makeKey: (part: Part) => Promise<unknown>,
-  load: () => Promise<Part>,
+  pure: Part,
 ): Promise<Chosen<Part>> {
   const part = await tryPlatform(subtle, open, makeKey)
-  return part === undefined ? { part: await load(), backend: 'pure' } : { part, backend: 'native' }
+  return part === undefined ? { part: pure, backend: 'pure' } : { part, backend: 'native' }
 }
 
 /** Makes a key, because a platform that lacks the algorithm throws then. Resolves to undefined if it does. */
@@ -90,7 +76,6 @@ async function chooseKem(
   const makeKey = (kem: Kem) => kem.keyPair(PROBE)
   const part = await tryPlatform(native, nativeKem, makeKey)
   if (part !== undefined) return { part, backend: 'native' }
-  const { mixedKem, nativeLattice, noblesLattice, pureKem } = await import('./hybrid-kem.ts')
   const mixed =
     (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, nativeLattice(subtle)), makeKey)) ??
     (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, noblesLattice(random)), makeKey))
