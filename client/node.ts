@@ -1,6 +1,5 @@
 // `waypost/node`: the client in Node, which keeps identities in files.
 
-import { WaypostError } from '../protocol/core/errors.ts'
 import type { ConnectOptions, Waypost } from './core/api/types.ts'
 import { connect as connectClient } from './index.ts'
 
@@ -16,8 +15,6 @@ export async function connect(
   edge: string | readonly string[],
   { directory, identity, ...options }: NodeOptions = {},
 ): Promise<Waypost> {
-  if (typeof WebSocket !== 'function')
-    throw new WaypostError('unsupported', 'this version of Node has no WebSocket')
   if ([edge].flat().some((each) => each.startsWith('/')))
     throw new TypeError(
       'connect: Node has no page, so the edge needs a whole URL, such as http://localhost:8787',

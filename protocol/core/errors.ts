@@ -6,7 +6,7 @@ export const HINTS = {
   aborted: 'Call again if you still want the result.',
   closed: 'Connect or join again.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
-  unsupported: 'Use a newer browser, or Node 22.13 or newer.',
+  unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Is the edge running? Start one with `npx waypost dev`.',
   'not-allowed': 'The message says who refused and why.',

@@ -94,7 +94,9 @@ describe('join', () => {
     const url = await answers(status, body)
     expect(await joinErrorAt(url)).toMatchObject({
       code: 'not-allowed',
-      message: expect.stringContaining(url),
+      message: expect.stringContaining(
+        status === 403 ? `${url} refused: no` : `${url}/ is not a Waypost edge`,
+      ),
     })
   })
 
@@ -108,7 +110,11 @@ describe('join', () => {
     ['the edge fails all the time', () => answers(503, '')],
     ['the answer never ends', () => serves((_, response) => response.writeHead(200).write('{'))],
   ])('says edge-unreachable when %s', async (_, start) => {
-    expect(await joinErrorAt(await start(), { timeoutMs: 400 })).toMatchObject({ code: 'edge-unreachable' })
+    const url = await start()
+    expect(await joinErrorAt(url, { timeoutMs: 400 })).toMatchObject({
+      code: 'edge-unreachable',
+      message: expect.stringContaining(`no answer from ${url}/. Is the edge running?`),
+    })
   })
 
   it('join: rejects as aborted, with the reason of its signal', async () => {

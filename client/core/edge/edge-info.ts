@@ -83,14 +83,15 @@ function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo 
     string,
     unknown
   >
-  if (!ok) {
+  // A 404 without our error comes from another server.
+  if (!ok && (status !== 404 || error)) {
     const why = (error as { message?: unknown } | undefined)?.message ?? `status ${status}`
     throw new WaypostError('not-allowed', `${url.origin} refused: ${why}`)
   }
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
   if (typeof wire !== 'number' || servers === undefined)
-    throw new WaypostError('not-allowed', `${url.origin} answers, but it is not a Waypost edge`)
+    throw new WaypostError('not-allowed', `${url} is not a Waypost edge`, { hint: 'Check the address.' })
   if (wire !== WIRE_VERSION)
     throw new WaypostError(
       'version-mismatch',

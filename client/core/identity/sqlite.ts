@@ -59,7 +59,7 @@ export function nodeDevice(subtle: Subtle, directory?: string): Device | undefin
   if (process?.versions?.node === undefined) return undefined
   const builtin = (name: string) => process.getBuiltinModule?.(name)
   const sqlite = builtin('node:sqlite') as Sqlite | undefined
-  if (sqlite === undefined) throw new WaypostError('unsupported', 'Waypost needs Node 22.13 or newer.')
+  if (sqlite === undefined) throw new WaypostError('unsupported', 'this Node has no SQLite')
   const files = builtin('node:fs') as Files
   const { homedir } = builtin('node:os') as { homedir(): string }
   return deviceOf(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)

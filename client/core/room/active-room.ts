@@ -184,7 +184,7 @@ export class ActiveRoom {
         void this.openBroadcasts().then((opened) => opened.receive(connectionId, bytes))
       },
       dropped,
-      ended: (reason, cause) => this.#ended(reason, cause),
+      ended: (reason, cause, edge) => this.#ended(reason, roomErrorOf(reason, this.name, cause, edge)),
     }
   }
 
@@ -194,8 +194,7 @@ export class ActiveRoom {
     this.#view?.stateChanged(state, error)
   }
 
-  #ended(reason: EndReason, cause: unknown): void {
-    const error = roomErrorOf(reason, this.name, cause)
+  #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
     void this.#broadcasts?.then((opened) => opened.close())
     this.#become('closed', reason === 'left' ? undefined : error)

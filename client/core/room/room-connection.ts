@@ -31,7 +31,7 @@ export interface RoomListener {
   heard(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** With what went wrong before it, if anything did. */
-  ended(reason: EndReason, cause: unknown): void
+  ended(reason: EndReason, cause: unknown, edge: URL): void
 }
 
 export interface RoomHostOptions {
@@ -146,7 +146,7 @@ export class RoomConnection {
         this.#host.stop()
         this.#socket.stop()
         this.#forgetHello()
-        return this.#listener.ended(effect.reason, this.#socket.cause)
+        return this.#listener.ended(effect.reason, this.#socket.cause, this.#socket.edge.url)
       default:
         return this.#socket.perform(effect)
     }

@@ -3,9 +3,11 @@
 import { type ErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
 
-export function roomErrorOf(reason: EndReason, room: string, cause: unknown): WaypostError {
+export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
   // The edge gives no pass, blocks this peer, or is no edge for this client. The cause says which.
   if ((reason === 'no-pass' || reason === 'blacklisted') && cause instanceof WaypostError) return cause
+  if (reason === 'unreachable')
+    return new WaypostError('edge-unreachable', `no answer from ${edge}`, { cause })
   const { code, message } = ENDS[reason] ?? {
     code: 'not-allowed',
     message: `the edge will not let us in: ${reason}`,
@@ -16,7 +18,6 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown): Wa
 /** All others are refusals of the edge, whose names say enough. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
-  unreachable: { code: 'edge-unreachable', message: 'the room could not be reached in time' },
   'room-full': { code: 'room-full', message: 'the room has all the members it may have' },
   'version-mismatch': {
     code: 'version-mismatch',
