@@ -173,7 +173,7 @@ describe('dashboard: the room', () => {
     const { a, b } = await pair()
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await edge.kill()
-    await a.edgeIs(/^Edge not reachable$/)
+    await a.find('#edge-pill').getByText('Edge not reachable').waitFor({ timeout: 3_000 })
     await a.find('#room-pill').getByText('Reconnecting…').waitFor()
     const sent = await a.says('without an edge')
     await sent.getByText(/^delivered · direct/).waitFor()
@@ -189,11 +189,12 @@ describe('dashboard: the first page', () => {
 
   it.each([
     [1366, 768],
-    [390, 800],
+    [390, 664],
   ])('dashboard: shows the chat without scrolling at %i × %i', async (width, height) => {
     const page = await browser.emptyPage()
     await page.setViewportSize({ width, height })
     await page.goto(edge.url)
+    await page.locator('#room-pill', { hasText: 'Joined' }).waitFor()
     const box = await page.locator('#composer').boundingBox()
     expect((box?.y ?? height) + (box?.height ?? 0)).toBeLessThan(height)
   })
