@@ -37,10 +37,10 @@ export async function deploy(project: Project, dryRun: boolean): Promise<void> {
 
 /** Returns the folder with the built files. */
 async function buildPage(project: Project): Promise<string> {
-  const { build, resolveConfig } = await project.vite()
-  await build({ root: project.folder, logLevel: 'warn' })
-  const { build: built } = await resolveConfig({ root: project.folder }, 'build')
-  return join(project.folder, built.outDir)
+  const { createBuilder } = await project.vite()
+  const builder = await createBuilder({ root: project.folder, logLevel: 'warn' }, null)
+  await builder.buildApp()
+  return project.builtFolder('build')
 }
 
 /** The page is at `/`, the edge at `/edge/`. Without a page, the edge is at `/`. */

@@ -1,8 +1,10 @@
 // `npx waypost dev`: the edge, its dashboard and the application on this machine.
 
 import { spawn } from 'node:child_process'
+import { mkdirSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from './command-error.ts'
 import { keepDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
@@ -11,26 +13,30 @@ import type { Project } from './project.ts'
 /** `connect('http://localhost:8787')` in all examples means this port. */
 const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
+const WORKER_CHECK_MS = 200
 
 /** Runs until the process gets a signal to stop, or until the edge ends. */
 export async function dev(project: Project, port: number | undefined, isShared: boolean): Promise<void> {
   keepDevVars(project.folder)
-  if (project.hasWorker) return runOwnWorker(project, port)
-  const edge = await startLocalEdge({
-    project: project.folder,
-    entry: 'worker.js',
-    port: await choosePort(port),
-    stateFolder: join(project.ownFolder, 'state'),
-    vars: readDevVars(project.folder),
-  })
+  const stopped = stopSignal()
+  if (project.hasWorker && (project.hasWorkerPlugin || !project.hasPage)) {
+    const options = port === undefined ? [] : ['--port', `${port}`]
+    if (project.hasWorkerPlugin && isShared) options.push('--host')
+    const tool = startTool(project, project.hasWorkerPlugin ? 'vite' : 'wrangler', options)
+    await Promise.race([stopped, tool.ended])
+    return tool.stop()
+  }
+  const start = project.hasWorker ? startOwnWorker : startBuiltEdge
+  const edge = await Promise.race([stopped, start(project, await choosePort(port))])
+  if (!edge) return
   const edgeUrl = `http://localhost:${edge.port}`
   const page = project.hasPage ? await servePage(project, edgeUrl, isShared) : undefined
-  print(edgeUrl, page)
-  await Promise.race([stopSignal(), edge.ended.then(() => crashed(edge))])
+  print(project.hasWorker ? `${edgeUrl}/edge` : edgeUrl, page)
+  await Promise.race([stopped, edge.ended.then(crashed)])
   await Promise.all([page?.close(), edge.stop()])
 }
 
-function crashed(_: LocalEdge): never {
+function crashed(): never {
   throw new CommandError(
     'The local edge has ended.',
     'Its last lines above say why. Start it again with `npx waypost dev`.',
@@ -61,33 +67,62 @@ interface Page {
   close(): Promise<void>
 }
 
-/** Serves the application with Vite. `/edge` on the page's own origin leads to the edge. */
+/** Serves the application with Vite. `/edge` on the page's own origin leads to the edge, and `/api/` to its own Worker. */
 async function servePage(project: Project, edge: string, isShared: boolean): Promise<Page> {
-  const { createServer } = await project.vite()
+  const { createLogger, createServer } = await project.vite()
+  const logger = createLogger('warn', { allowClearScreen: false })
+  const logError = logger.error.bind(logger)
+  // A tab that closes resets its socket. Vite would print two stack traces for that.
+  logger.error = (message, options) => {
+    if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) logError(message, options)
+  }
   const server = await createServer({
     root: project.folder,
     clearScreen: false,
     logLevel: 'warn',
-    server: { host: isShared, proxy: { '/edge': { target: edge, ws: true } } },
+    customLogger: logger,
+    server: {
+      host: isShared,
+      proxy: {
+        '/edge': { target: edge, ws: true },
+        ...(project.hasWorker && { '/api/': { target: edge, ws: true } }),
+      },
+    },
   })
   await server.listen()
   const { local = [], network = [] } = server.resolvedUrls ?? {}
   return { url: local[0] ?? '', elsewhere: network, close: () => server.close() }
 }
 
-/** An application with its own Worker has its own way to run: Vite with Cloudflare's plugin, or wrangler. */
-async function runOwnWorker(project: Project, port: number | undefined): Promise<void> {
-  const [tool, file] = project.hasPage ? ['vite', 'bin/vite.js'] : ['wrangler', 'bin/wrangler.js']
-  const script = join(dirname(project.resolve(`${tool}/package.json`)), file)
-  const options = [
-    ...(tool === 'wrangler' ? ['dev'] : []),
-    ...(port === undefined ? [] : ['--port', `${port}`]),
-  ]
-  const child = spawn(process.execPath, [script, ...options], { cwd: project.folder, stdio: 'inherit' })
+function startBuiltEdge({ folder, ownFolder }: Project, port: number): Promise<LocalEdge> {
+  const stateFolder = join(ownFolder, 'state')
+  return startLocalEdge({ project: folder, entry: 'worker.js', port, stateFolder, vars: readDevVars(folder) })
+}
+
+/** Runs the application's Worker with wrangler. Resolves when it answers. */
+async function startOwnWorker(project: Project, port: number): Promise<LocalEdge> {
+  // wrangler does not start without the folder of its assets.
+  mkdirSync(await project.builtFolder('serve'), { recursive: true })
+  const tool = startTool(project, 'wrangler', ['--port', `${port}`, '--show-interactive-dev-session=false'])
+  const failed = tool.ended.then(crashed)
+  const ask = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
+  for (;;) if (await Promise.race([failed, ask()])) return { port, ...tool }
+}
+
+/** Runs the `dev` command of a tool that the application has installed. */
+function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonly string[]) {
+  const script = join(dirname(project.resolve(`${tool}/package.json`)), 'bin', `${tool}.js`)
+  const child = spawn(process.execPath, [script, 'dev', ...options], {
+    cwd: project.folder,
+    stdio: 'inherit',
+  })
   const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
-  await Promise.race([stopSignal(), ended])
-  child.kill()
-  await ended
+  const stop = () => {
+    child.kill()
+    return ended
+  }
+  process.once('exit', stop)
+  return { ended, stop }
 }
 
 const PARENT_CHECK_MS = 250

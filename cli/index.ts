@@ -2,6 +2,7 @@
 // The command line: `npx waypost init | dev | deploy | doctor`.
 
 import { parseArgs } from 'node:util'
+import { VERSION } from '../protocol/core/version.ts'
 import { CommandError } from './command-error.ts'
 import { EXAMPLES } from './examples.ts'
 import { Project } from './project.ts'
@@ -30,6 +31,7 @@ async function run(): Promise<void> {
     },
   })
   const [command, argument] = positionals
+  if (values.version) return void process.stdout.write(`${VERSION}\n`)
   if (values.help || command === undefined) return void process.stdout.write(USAGE)
   switch (command) {
     case 'init': {

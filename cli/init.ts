@@ -6,6 +6,7 @@ import { delimiter, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CommandError } from './command-error.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
+import { edgeConfig } from './local-edge.ts'
 import type { Project } from './project.ts'
 
 const PACKAGE = fileURLToPath(new URL('../../', import.meta.url))
@@ -41,12 +42,20 @@ export function init(project: Project, example: string): void {
     )
   cpSync(source, folder, { recursive: true })
   writePackageJson(folder, existsSync(join(source, 'main.jsx')))
+  if (existsSync(join(source, 'worker.js')) && !project.hasWorker) writeWorkerConfig(project)
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
   process.stdout.write('Installing the tools …\n')
   install(folder)
   const enter = relative(process.cwd(), folder)
   process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
+}
+
+/** The example has no copy of this file, because the bindings change with the features of the edge. */
+function writeWorkerConfig({ name, folder }: Project): void {
+  const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*'] }
+  const config = { name, main: 'worker.js', assets, ...edgeConfig() }
+  writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 
 function writePackageJson(folder: string, usesReact: boolean): void {

@@ -14,13 +14,15 @@ const OWN_FOLDER = '.waypost'
 
 /** The parts of Vite that the commands use. */
 export interface Vite {
+  createLogger(level: 'warn', options: object): { error(message: string, options?: object): void }
   createServer(options: object): Promise<{
     listen(): Promise<unknown>
     readonly resolvedUrls: { readonly local: readonly string[]; readonly network: readonly string[] } | null
     close(): Promise<void>
   }>
-  build(options: object): Promise<unknown>
-  resolveConfig(options: object, command: 'build'): Promise<{ readonly build: { readonly outDir: string } }>
+  /** With `null`, the configuration says which parts to build, as for `vite build`. */
+  createBuilder(options: object, isLegacy: null): Promise<{ buildApp(): Promise<void> }>
+  resolveConfig(options: object, command: string): Promise<{ readonly build: { readonly outDir: string } }>
 }
 
 /** In the versions that Waypost itself is tested with. */
@@ -54,6 +56,12 @@ export class Project {
     return this.#hasAny(PAGES)
   }
 
+  /** True if Vite runs the application's Worker too. */
+  get hasWorkerPlugin(): boolean {
+    const { dependencies, devDependencies } = this.#packageJson()
+    return '@cloudflare/vite-plugin' in { ...dependencies, ...devDependencies }
+  }
+
   get name(): string {
     return (this.#packageJson().name ?? 'waypost-app').replace(/^@.*\//, '')
   }
@@ -61,6 +69,12 @@ export class Project {
   /** Vite as the application has installed it. */
   async vite(): Promise<Vite> {
     return import(pathToFileURL(this.resolve('vite')).href)
+  }
+
+  /** Returns the folder into which Vite builds the page. */
+  async builtFolder(command: 'build' | 'serve'): Promise<string> {
+    const { build } = await (await this.vite()).resolveConfig({ root: this.folder }, command)
+    return resolve(this.folder, build.outDir)
   }
 
   /** Returns the path of a module that the application has installed. */
@@ -81,7 +95,11 @@ export class Project {
     return names.some((name) => existsSync(join(this.folder, name)))
   }
 
-  #packageJson(): { readonly name?: string } {
+  #packageJson(): {
+    readonly name?: string
+    readonly dependencies?: object
+    readonly devDependencies?: object
+  } {
     const path = join(this.folder, 'package.json')
     return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : {}
   }

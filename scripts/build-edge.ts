@@ -133,11 +133,11 @@ export const headers = ${JSON.stringify(headers)}`
   },
 }
 
+/** The declarations name no type of Cloudflare, so that they also compile with the types of a page. */
 const objectDeclarations = (
   classes: readonly string[],
 ) => `// The Durable Object classes of an edge. Your Worker exports them all.
-import { DurableObject } from 'cloudflare:workers'
-${classes.map((name) => `export declare class ${name} extends DurableObject {}`).join('\n')}
+${classes.map((name) => `export declare class ${name} { private constructor() }`).join('\n')}
 `
 
 const declarations = (classes: readonly string[]) => `// The edge as part of your own Worker.
@@ -150,6 +150,6 @@ export interface EdgeOptions {
 
 /** Handles the requests of clients, and serves the dashboard. Mount it at \`path\`. */
 export declare function edge<Env = unknown>(options?: EdgeOptions): {
-  fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response>
+  fetch(request: Request, env: Env, context: { waitUntil(promise: Promise<unknown>): void }): Promise<Response>
 }
 `

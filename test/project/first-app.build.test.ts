@@ -26,7 +26,8 @@ const run = (command: string, ...args: string[]) =>
 
 /** Makes an app in the folder of the last one, whose tools stay installed: installing them is most of the work. */
 function init(...options: string[]): void {
-  for (const name of ['index.html', 'main.js', 'main.jsx']) rmSync(join(app, name), { force: true })
+  for (const name of ['index.html', 'main.js', 'main.jsx', 'worker.js'])
+    rmSync(join(app, name), { force: true })
   run('npx', 'waypost', 'init', ...options)
 }
 
@@ -68,6 +69,22 @@ it(
   async () => {
     init('--react')
     await withApp(chat)
+  },
+  TIMEOUT_MS,
+)
+
+it(
+  'waypost init --example own-worker: two tabs meet in the room that the Worker chooses',
+  async () => {
+    rmSync(join(app, 'dist'), { recursive: true, force: true })
+    init('--example', 'own-worker')
+    await withApp(async (url) => {
+      const pages = [await browser.newPage(), await browser.newPage()]
+      await Promise.all(pages.map((page) => page.goto(url)))
+      for (const page of pages) await page.getByText(/^2 in the room visitors-\w+$/).waitFor()
+      await Promise.all(pages.map((page) => page.close()))
+    })
+    expect(run('npx', 'waypost', 'deploy', '--dry-run')).toContain('env.ROOMS')
   },
   TIMEOUT_MS,
 )

@@ -115,7 +115,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
   it('package: has types that compile without `skipLibCheck`', () => {
     writeFileSync(
       join(consumer, 'use.ts'),
-      `import { connect } from 'waypost'\nexport const start: typeof connect = connect\n`,
+      `import { connect } from 'waypost'\nexport const start: typeof connect = connect\nexport { edge } from 'waypost/edge'\n`,
     )
     checkTypes(consumer, 'use.ts')
   })
