@@ -40,3 +40,11 @@ function setBlocked({ links, rooms, views }: BlockingClient, peer: string, isBlo
     for (const tab of tabs) isBlocked ? view.departed(tab) : view.unhidden(tab)
   }
 }
+
+/** Reads the storage, which all tabs share. Returns false if that fails. */
+export async function isStoredAsBlocked(
+  { parts }: Pick<BlockingClient, 'parts'>,
+  peer: string,
+): Promise<boolean> {
+  return (await parts.storage.get(BLOCKED + peer).catch(() => undefined)) !== undefined
+}

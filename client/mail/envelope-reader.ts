@@ -14,6 +14,7 @@ import {
 import { type MailPart, type MailReceipt, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import type { MessageOutlet } from '../core/features/away-handler.ts'
+import { deviceAddress } from './address.ts'
 import { Inbox, type InboxMessage } from './inbox.ts'
 import { Reassembly } from './reassembly.ts'
 import type { MailState } from './state.ts'
@@ -43,7 +44,7 @@ interface Batch {
 
 export class EnvelopeReader {
   readonly #state: MailState
-  readonly #outlet: Pick<MessageOutlet, 'deliver'>
+  readonly #outlet: Pick<MessageOutlet, 'deliver' | 'isBlocked'>
   readonly #listener: ReaderListener
   readonly #inbox = new Inbox()
   readonly #reassembly: Reassembly
@@ -53,7 +54,11 @@ export class EnvelopeReader {
   #nextOrder = 0
   #handled: InboxMessage[] = []
 
-  constructor(state: MailState, outlet: Pick<MessageOutlet, 'deliver'>, listener: ReaderListener) {
+  constructor(
+    state: MailState,
+    outlet: Pick<MessageOutlet, 'deliver' | 'isBlocked'>,
+    listener: ReaderListener,
+  ) {
     this.#state = state
     this.#outlet = outlet
     this.#listener = listener
@@ -153,11 +158,14 @@ export class EnvelopeReader {
     }
     const from = peerIdText(opened.from)
     const content = tryDecodeContent(opened.content)
-    if (!state.has(from) && !state.makesRoom(batch.changes)) return this.#listener.dropped('too-much-held')
-    const peer = state.peer(from)
+    const address = deviceAddress(from, peerIdText(opened.correspondence.mailbox ?? opened.from))
+    if (!state.has(address) && !state.makesRoom(batch.changes)) return this.#listener.dropped('too-much-held')
+    const peer = state.peer(address)
     const card = content?.card?.slice() ?? peer.card
     state.setPrekeys(opened.prekeys, batch.changes)
-    state.setPeer(from, { ...peer, correspondence: opened.correspondence, card }, batch.changes)
+    state.setPeer(address, { ...peer, correspondence: opened.correspondence, card }, batch.changes)
+    // The session goes on, so that mail works again after an unblock. The peer gets no receipt.
+    if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')
     if (content === undefined) return this.#listener.dropped('malformed')
     for (const receipt of content.receipts ?? [])
       batch.receipts.push({ from, receipt: { ...receipt, id: receipt.id.slice() } })

@@ -2,12 +2,15 @@
 // failure is one of them, because callers retry later instead of reporting it.
 
 import { type Challenge, readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
+import { isPeerId } from '../../protocol/core/peer-id.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { MAIL_ANSWER_BYTES_MAX } from '../../protocol/mail/device-limits.ts'
+import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
+import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import type { EdgeAccess, EdgeRequest } from '../core/edge/edge-access.ts'
 import type { PeerId } from '../core/types.ts'
+import { type DeviceAddress, splitAddress } from './address.ts'
 
 export type PutAnswer =
   | { readonly kind: 'stored' }
@@ -29,6 +32,8 @@ interface Answer {
 export class MailboxApi {
   readonly #edge: EdgeAccess
   readonly #closing = new AbortController()
+  /** Requests for a peer's first device do not name it. This saves the edge a look-up. */
+  readonly #firstDevices = new Map<PeerId, PeerId | undefined>()
   #requests = new AbortController()
 
   constructor(edge: EdgeAccess) {
@@ -53,7 +58,7 @@ export class MailboxApi {
    * Puts an envelope into a mailbox. The request says nothing of its sender, and has no content type: so browsers send no preflight.
    * `envelopeId` is a hash that only an edge with the envelope can answer with.
    */
-  async put(mailbox: PeerId, request: PutRequest, envelopeId: Uint8Array): Promise<PutAnswer> {
+  async put(mailbox: DeviceAddress, request: PutRequest, envelopeId: Uint8Array): Promise<PutAnswer> {
     const body = encodePutRequest(request)
     const answer = await this.#request(mailbox, 'messages', { method: 'POST', body, withPass: false })
     const isDone = answer !== undefined && answer.status < 300
@@ -63,7 +68,7 @@ export class MailboxApi {
   }
 
   /** Fetches a prekey bundle and a challenge, or the challenge alone. Each bundle may use up a one-time prekey. */
-  async getPrekeys(mailbox: PeerId, what: 'bundle' | 'challenge only'): Promise<PrekeysAnswer> {
+  async getPrekeys(mailbox: DeviceAddress, what: 'bundle' | 'challenge only'): Promise<PrekeysAnswer> {
     const path = what === 'bundle' ? 'prekeys' : 'prekeys?challenge=only'
     const answer = await this.#request(mailbox, path)
     const { bundle, challenge: text } = answer?.body ?? {}
@@ -79,29 +84,47 @@ export class MailboxApi {
     return { kind: 'refused', reason, retryAfterMs: retryAfterOf(answer) }
   }
 
+  /** Returns undefined if the edge does not answer. */
+  async getDevices(peer: PeerId): Promise<readonly PeerId[] | undefined> {
+    const { devices, first } = (await this.#request(peer, 'devices'))?.body ?? {}
+    if (!Array.isArray(devices)) return undefined
+    if (this.#firstDevices.size >= MAIL_PEERS_MAX) this.#firstDevices.clear()
+    const valid = [...new Set<unknown>(devices)].filter(
+      (id): id is PeerId => typeof id === 'string' && isPeerId(id),
+    )
+    this.#firstDevices.set(
+      peer,
+      valid.find((id) => id === first),
+    )
+    return valid.slice(0, MAIL_DEVICES_MAX)
+  }
+
   /** Publishes prekeys of this client's mailbox. Returns true if the edge has them. */
-  publishPrekeys(owner: PeerId, publication: Uint8Array): Promise<boolean> {
+  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<boolean> {
     const headers = { 'Content-Type': 'application/octet-stream' }
     return this.#update(owner, 'prekeys', { headers, body: publication as Uint8Array<ArrayBuffer> })
   }
 
   /** Sets the access keys of this client's mailbox. Returns true if the edge has them. */
-  setAccessKeys(owner: PeerId, keys: readonly Uint8Array[]): Promise<boolean> {
+  setAccessKeys(owner: DeviceAddress, keys: readonly Uint8Array[]): Promise<boolean> {
     const headers = { 'Content-Type': 'application/json' }
     const body = JSON.stringify({ keys: keys.map(toBase64url), strangers: true })
     return this.#update(owner, 'access', { headers, body })
   }
 
-  async #update(owner: PeerId, path: string, init: EdgeRequest): Promise<boolean> {
+  async #update(owner: DeviceAddress, path: string, init: EdgeRequest): Promise<boolean> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
     return answer !== undefined && answer.status < 300
   }
 
   /** Returns undefined if no edge answers. */
-  async #request(mailbox: PeerId, path: string, init: EdgeRequest = {}): Promise<Answer | undefined> {
+  async #request(mailbox: DeviceAddress, path: string, init: EdgeRequest = {}): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
+    const { peer, device } = splitAddress(mailbox)
+    const isFirst = device === peer || (init.method !== 'PUT' && device === this.#firstDevices.get(peer))
+    const query = isFirst ? '' : `${path.includes('?') ? '&' : '?'}device=${device}`
     try {
-      const response = await this.#edge.fetch(`v1/mailboxes/${mailbox}/${path}`, { ...init, signal })
+      const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, { ...init, signal })
       const text = await readText(response)
       // A captive portal answers with HTML. Then this throws.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])

@@ -1,8 +1,10 @@
 // This client's mailboxes: one at each edge that the application named, all open at once. An envelope may lie at one edge only. If
 // it lies at two, the client reads it once and deletes both copies.
 
+import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { MAIL_DEVICE_REFRESH_MS } from '../../protocol/mail/device-limits.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import type { EdgeAccess } from '../core/edge/edge-access.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
@@ -12,7 +14,7 @@ import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
 
 /**
- * `open`: others can leave messages in it, and they arrive at once. `superseded`: another device with the same identity has it now.
+ * `open`: others can leave messages in it, and they arrive at once. `superseded`: the identity has too many devices, and a new one evicted this one.
  */
 export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
@@ -46,13 +48,13 @@ export class Mailboxes {
   readonly #listener: MailboxesListener
   readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
   #mailState: MailState | undefined
+  #refreshTimer: ReturnType<typeof setInterval> | undefined
   #isStarted = false
   #isClosed = false
 
   constructor(host: FeatureHost, listener: MailboxesListener) {
     this.#host = host
     this.#listener = listener
-    this.#addMissing()
   }
 
   /** Of the mailbox at the edge in use. */
@@ -69,12 +71,14 @@ export class Mailboxes {
 
   async open(state: MailState): Promise<void> {
     this.#mailState = state
-    for (const mailbox of this.#mailboxes.values()) this.#addPrekeys(mailbox, state)
+    this.#addMissing()
+    if (this.#isClosed) this.close()
     await this.#current.prekeys?.makeAccessKey()
   }
 
   start(): void {
     this.#isStarted = true
+    this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
     for (const { connection } of this.#mailboxes.values()) connection.give({ kind: 'start' })
   }
 
@@ -84,7 +88,7 @@ export class Mailboxes {
 
   /** Requests to edges that are not in use any more are repeated at the one that is. */
   edgeMoved(): void {
-    if (this.#isClosed) return
+    if (this.#isClosed || this.#mailState === undefined) return
     for (const mailbox of this.#mailboxes.values()) if (mailbox !== this.#current) mailbox.api.abort()
     this.#addMissing()
     this.networkChanged()
@@ -100,10 +104,18 @@ export class Mailboxes {
 
   close(): void {
     this.#isClosed = true
+    clearInterval(this.#refreshTimer)
     for (const { connection, api } of this.#mailboxes.values()) {
       connection.give({ kind: 'close' })
       api.close()
     }
+  }
+
+  /** Setting the access keys again keeps this device in the edge's list. */
+  #refresh(): void {
+    const { address, access } = this.#mailState as MailState
+    for (const { api, isOpen } of this.#mailboxes.values())
+      if (isOpen && access !== undefined) void api.setAccessKeys(address, access.keys)
   }
 
   get #current(): Mailbox {
@@ -154,7 +166,8 @@ export class Mailboxes {
 
   #connect(edge: EdgeAccess): MailboxConnection {
     const mailbox = () => this.#at(edge)
-    return new MailboxConnection(`v1/mailboxes/${this.#host.self.id}`, edge, {
+    const device = peerIdText((this.#mailState as MailState).device)
+    return new MailboxConnection(`v1/mailboxes/${this.#host.self.id}?device=${device}`, edge, {
       ready: (_stored, prekeysLeft) => {
         if (mailbox() === this.#current) this.#listener.opened()
         void this.#publish(mailbox(), prekeysLeft)

@@ -14,7 +14,7 @@ import type { Receipt, Via } from '../core/api/types.ts'
 import type { OutgoingMessage } from '../core/features/away-handler.ts'
 import type { PeerId } from '../core/types.ts'
 import type { Outbox } from './outbox.ts'
-import { partsOf } from './outbox-message.ts'
+import { COPY_SUFFIX, partsOf } from './outbox-message.ts'
 import type { MailedMessage, MailTabs } from './tabs.ts'
 
 interface Sending {
@@ -36,12 +36,14 @@ const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = 
 
 export class MessageSender {
   readonly #tabs: MailTabs
+  readonly #deliveredByLink: (message: MailedMessage) => void
   readonly #sending = new Map<string, Sending>()
   #outbox: Outbox | undefined
   /** Why there will be no outbox. */
   #problem: unknown
 
-  constructor(tabs: MailTabs) {
+  constructor(tabs: MailTabs, deliveredByLink: (message: MailedMessage) => void) {
+    this.#deliveredByLink = deliveredByLink
     this.#tabs = tabs
   }
 
@@ -66,7 +68,7 @@ export class MessageSender {
       return await new Promise((resolve, reject) => {
         const isOnLink = byLink !== undefined
         this.#sending.set(id, { message, isOnLink, isOfOtherTab: false, resolve, reject })
-        if (byLink !== undefined) this.#followLink(id, byLink)
+        if (byLink !== undefined) this.#followLink(id, message, byLink)
         this.#store(id)
       })
     } finally {
@@ -83,6 +85,13 @@ export class MessageSender {
       this.#tabs.post({ kind: 'settled', id, outcome: { code, message } })
     this.#sending.set(id, { message, isOnLink: false, isOfOtherTab: true, resolve, reject })
     this.#store(id)
+  }
+
+  /** Mails a message that a link delivered, if the peer has more devices. Such copies may fill half of the outbox. */
+  async copyToDevices(outbox: Outbox, message: MailedMessage): Promise<void> {
+    if (!(await outbox.devices.hasSeveral(message.to))) return
+    if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX / 2 || outbox.bytes >= MAIL_OUTBOX_BYTES_MAX / 2) return
+    this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
 
   /** Messages that the link has not delivered go into the mailbox too. The peer receives the first copy only. */
@@ -144,9 +153,10 @@ export class MessageSender {
     return sending !== undefined
   }
 
-  #followLink(id: string, byLink: Promise<Via>): void {
+  #followLink(id: string, message: MailedMessage, byLink: Promise<Via>): void {
     byLink.then(
       (via) => {
+        if (this.#sending.has(id)) this.#deliveredByLink(message)
         this.#cancel(id)
         this.settle(id, { id, via })
       },

@@ -22,6 +22,9 @@ const PART_BYTES_MAX =
   RECEIPTS_OVERHEAD_BYTES -
   MAIL_RECEIPTS_MAX * RECEIPT_BYTES
 
+/** Ends the outbox id of a message that a link delivered, and that is mailed for the peer's other devices. */
+export const COPY_SUFFIX = '.copy'
+
 /** The record says whether the parts are plain or encrypted. Without parts the message has receipts only. */
 export interface OutboxMessage {
   record: OutRecord
@@ -41,7 +44,7 @@ export function contentsOf(
   receipts: readonly MailReceipt[],
   card: Uint8Array | undefined,
 ): Content[] {
-  const bytes = fromBase64url(id) as Uint8Array
+  const bytes = fromBase64url(id.replace(COPY_SUFFIX, '')) as Uint8Array
   const { sentAtMs } = record
   const [first, ...more] = parts
   if (first === undefined) return [{ receipts, card }]

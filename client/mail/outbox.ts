@@ -1,30 +1,27 @@
 // Runs the outbox: stores messages, encrypts each when its turn has come, and puts it into the peer's mailbox. protocol/mail/outbox.ts
 // decides when. Each step is stored before it takes effect outside this device.
 
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import type { Challenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
-import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import type { PeerId } from '../../protocol/core/peer-id.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
-import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
-import { accessMac, dayOf, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
-import { needsBundle, nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
+import type { Bundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
+import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
-import { LETTER_ID_BYTES, type Proof } from '../../protocol/mail/frames.ts'
+import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
+import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
   type OutboxInput,
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
-import { makeStamp } from '../core/edge/proof-of-work.ts'
 import { MachineRunner, nowMs, setAlarm } from '../core/machine-runner.ts'
-import type { MailboxApi } from './mailbox-api.ts'
+import type { DeviceAddress } from './address.ts'
+import { DeviceDirectory } from './device-directory.ts'
+import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
 import { bytesOf, contentsOf, type OutboxMessage, saveMessage } from './outbox-message.ts'
-import type { MailState } from './state.ts'
+import type { MailState, PeerState } from './state.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut } from './storage.ts'
 
 /** `isMessage` is false for an envelope that has receipts only. */
@@ -33,10 +30,10 @@ export interface OutboxListener {
   failed(id: string, to: PeerId, isMessage: boolean, why: OutboxFailure, cause: unknown): void
 }
 
-interface KnownChallenge {
-  readonly challenge: Challenge
-  readonly receivedAtMs: number
-}
+type Recipients = Map<DeviceAddress, Bundle | undefined>
+
+/** Refusals that a retry does not change. */
+const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
 
 /** Messages outlive the page, so the machine runs on wall-clock time. */
 const WALL_CLOCK = {
@@ -46,22 +43,21 @@ const WALL_CLOCK = {
 
 export class Outbox {
   readonly #state: MailState
-  readonly #network: string
+  readonly devices: DeviceDirectory
   readonly #servers: () => MailServers
   readonly #listener: OutboxListener
   readonly #machine = new OutboxMachine(Math.random)
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
   readonly #messages = new Map<string, OutboxMessage>()
-  /** By edge, then by mailbox. */
-  readonly #challenges = new WeakMap<MailboxApi, Map<PeerId, KnownChallenge>>()
+  readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
-  readonly #closing = new AbortController()
   #nextOrder = 0
   #bytes = 0
 
   constructor(state: MailState, network: string, servers: () => MailServers, listener: OutboxListener) {
     this.#state = state
-    this.#network = network
+    this.devices = new DeviceDirectory(servers)
+    this.#access = new MailboxAccess(state, network, servers)
     this.#servers = servers
     this.#listener = listener
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), WALL_CLOCK)
@@ -106,13 +102,13 @@ export class Outbox {
   /** Without parts the envelope has receipts only. While `isOnLink`, the message is stored but not put. */
   add(
     id: string,
-    record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage'>,
+    record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage' | 'addresses'>,
     parts: readonly Uint8Array[],
     isOnLink: boolean,
   ): void {
     const isMessage = parts.length > 0
     const order = this.#nextOrder++
-    const whole = { ...record, isMessage, order, parts: parts.length, stored: undefined }
+    const whole = { ...record, isMessage, order, parts: parts.length, stored: undefined, addresses: [] }
     this.#add(id, { record: whole, parts }, { held: isOnLink })
   }
 
@@ -121,7 +117,7 @@ export class Outbox {
   }
 
   close(): void {
-    this.#closing.abort()
+    this.#access.close()
     this.#runner.stop()
   }
 
@@ -192,80 +188,84 @@ export class Outbox {
   // ---- encrypting ----------------------------------------------------------------------------------------------
 
   async #encrypt(id: string): Promise<void> {
-    const to = this.#messages.get(id)?.record.to as PeerId | undefined
-    if (to === undefined) return
+    const record = this.#messages.get(id)?.record
+    if (record === undefined) return
     try {
-      const bundle = await this.#fetchBundle(to)
-      if (typeof bundle === 'string') return this.#runner.give({ kind: 'unsealed', id, why: bundle })
-      const envelopes = await this.#state.inTurn(() => this.#encryptInTurn(id, to, bundle))
+      const recipients = await this.#recipientsOf(record)
+      if (typeof recipients === 'string') return this.#runner.give({ kind: 'unsealed', id, why: recipients })
+      const envelopes = await this.#state.inTurn(() =>
+        this.#encryptInTurn(id, record.to as PeerId, recipients),
+      )
       if (envelopes !== undefined) this.#runner.give({ kind: 'sealed', id, envelopes })
     } catch (problem) {
       this.#storageFailed(id, problem)
     }
   }
 
-  /** Returns undefined if the session with the peer needs no prekeys. */
-  async #fetchBundle(to: PeerId): Promise<Bundle | undefined | 'no-mailbox' | 'refused' | 'later'> {
-    const { correspondence } = this.#state.peer(to)
-    if (!needsBundle(correspondence, Date.now())) return undefined
-    const { apis, areAll } = this.#servers()
-    for (const api of apis) {
-      const answer = await api.getPrekeys(to, 'bundle')
-      if (answer.kind === 'refused') {
-        if (answer.reason === 'no-such-mailbox') continue
-        return 'later'
-      }
-      this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: Date.now() })
-      if (answer.bundle === undefined) return 'later' // The mailbox is new. Its owner publishes prekeys next.
-      const bundle = await readBundle(this.#state.suite, answer.bundle, correspondence.peer, Date.now())
-      return bundle.kind === 'bundle' ? bundle : 'refused'
+  /** Returns the devices to encrypt for, with prekeys where a session begins. Skips a device without valid prekeys. */
+  async #recipientsOf({
+    to,
+    isMessage,
+    sentAtMs,
+  }: OutRecord): Promise<Recipients | 'no-mailbox' | 'refused' | 'later'> {
+    const peer = to as PeerId
+    const addresses = isMessage ? await this.devices.addressesOf(peer, sentAtMs) : this.#state.writersOf(peer)
+    if (addresses === undefined) return 'later'
+    const recipients: Recipients = new Map()
+    let why: 'no-mailbox' | 'refused' | 'later' = 'no-mailbox'
+    for (const address of addresses) {
+      const bundle = await this.#access.fetchBundle(address)
+      if (bundle === 'unreachable') return 'later'
+      if (typeof bundle !== 'string') recipients.set(address, bundle)
+      else if (why !== 'later') why = bundle
     }
-    return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an edge that does not answer now.
-  }
-
-  #challengesOf(api: MailboxApi): Map<PeerId, KnownChallenge> {
-    const challenges = this.#challenges.get(api) ?? new Map<PeerId, KnownChallenge>()
-    this.#challenges.set(api, challenges)
-    return challenges
+    return recipients.size > 0 ? recipients : why
   }
 
   /**
    * Encrypts the message, and stores the envelopes with the new state of the session in one commit. Returns the number of envelopes, or
    * undefined if the message was cancelled.
    */
-  async #encryptInTurn(id: string, to: PeerId, bundle: Bundle | undefined): Promise<number | undefined> {
+  async #encryptInTurn(id: string, to: PeerId, recipients: Recipients): Promise<number | undefined> {
     const state = this.#state
     const message = this.#messages.get(id)
     if (message === undefined) return undefined
-    const me = { identity: state.me, mailbox: state.me.id }
-    const before = state.peer(to)
+    const me = { identity: state.me, mailbox: state.device }
     const receipts = state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
-    const card = this.#cardFor(to, message.record.isMessage)
-    let { correspondence } = before
     const envelopes: Uint8Array[] = []
-    for (const [i, content] of contentsOf(id, message, receipts, card).entries()) {
-      const options = { nowMs: Date.now(), bundle: i === 0 ? bundle : undefined }
-      const sealed = await seal(state.suite, me, correspondence, encodeContent(content), options)
-      correspondence = sealed.correspondence
-      envelopes.push(sealed.envelope)
+    const sessions: { address: DeviceAddress; before: PeerState; after: PeerState }[] = []
+    for (const [address, bundle] of recipients) {
+      const before = state.peer(address)
+      const card = this.#cardFor(address, message.record.isMessage)
+      let { correspondence } = before
+      for (const [i, content] of contentsOf(id, message, receipts, card).entries()) {
+        const options = { nowMs: Date.now(), bundle: i === 0 ? bundle : undefined }
+        const sealed = await seal(state.suite, me, correspondence, encodeContent(content), options)
+        correspondence = sealed.correspondence
+        envelopes.push(sealed.envelope)
+      }
+      sessions.push({ address, before, after: { ...before, correspondence, given: card ?? before.given } })
     }
     const encrypted: OutboxMessage = {
-      record: { ...message.record, parts: envelopes.length, stored: 0 },
+      record: { ...message.record, parts: envelopes.length, stored: 0, addresses: [...recipients.keys()] },
       parts: envelopes,
     }
     const changes: Changes = new Map()
-    state.setPeer(to, { ...before, correspondence, given: card ?? before.given }, changes)
+    for (const { address, after } of sessions) state.setPeer(address, after, changes)
     state.removeReceipts(to, receipts, changes)
     saveMessage(id, encrypted, changes)
     try {
       await state.storage.commit(changes)
     } catch (problem) {
       const undone: Changes = new Map()
-      state.setPeer(to, before, undone)
+      for (const { address, before } of sessions) state.setPeer(address, before, undone)
       for (const receipt of receipts) state.addReceipt(to, receipt, undone)
       throw problem
     }
-    if (!this.#messages.has(id)) return envelopes.length
+    if (!this.#messages.has(id)) {
+      message.parts = envelopes // It was cancelled meanwhile. The waiting deletion must cover all envelopes.
+      return envelopes.length
+    }
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
     this.#messages.set(id, encrypted)
     return envelopes.length
@@ -275,7 +275,7 @@ export class Outbox {
    * Returns the access key to send with this message, if the peer needs it. A peer that only gets receipts is a stranger: it gets none, and
    * pays with a proof of work for what it writes.
    */
-  #cardFor(to: PeerId, isMessage: boolean): Uint8Array | undefined {
+  #cardFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
     const card = this.#state.access?.keys[0]
     const { correspondence, given } = this.#state.peer(to)
     if (card === undefined || (!isMessage && given === undefined)) return undefined
@@ -290,9 +290,18 @@ export class Outbox {
     const envelope = message?.parts[index]
     if (message === undefined || envelope === undefined) return
     const { record } = message
-    const to = record.to as PeerId
-    const { correspondence, card } = this.#state.peer(to)
-    const mailbox = peerIdText(correspondence.mailbox ?? correspondence.peer)
+    const device = Math.floor((index * record.addresses.length) / message.parts.length)
+    const mailbox = record.addresses[device] ?? record.to
+    if (mailbox === '') return this.#stored(id, message, index)
+    const { card } = this.#state.peer(mailbox)
+    const refused = async (reason: MailRefusal | 'unreachable', retryAfterMs: number) => {
+      // The message fails only if the mailboxes of all devices refuse it.
+      const addresses = record.addresses.map((address) => (address === mailbox ? '' : address))
+      if (!FINAL_REFUSALS.includes(reason) || addresses.every((address) => address === ''))
+        return this.#runner.give({ kind: 'refused', id, reason, retryAfterMs })
+      message.record = { ...record, addresses }
+      await this.#stored(id, message, index)
+    }
     const retryLater = (retryAfterMs = 0) =>
       this.#runner.give({ kind: 'refused', id, reason: 'unreachable', retryAfterMs })
     try {
@@ -301,19 +310,19 @@ export class Outbox {
       const { apis, areAll } = this.#servers()
       for (const [i, api] of apis.entries()) {
         const isLast = i + 1 === apis.length
-        const proof = await this.#prove(api, mailbox, card, digest)
+        const proof = await this.#access.prove(api, mailbox, card, digest)
         if (proof === 'no-such-mailbox' && !isLast) continue
-        if (typeof proof === 'string') return retryLater()
+        if (typeof proof === 'string') return areAll ? await refused(proof, 0) : retryLater()
         if (typeof proof === 'number') return retryLater(proof)
         const request = { priority: record.priority, ttlS, proof, envelope }
         const answer = await api.put(mailbox, request, digest.subarray(0, LETTER_ID_BYTES))
         if (answer.kind === 'stored') return await this.#stored(id, message, index)
         const { reason, retryAfterMs } = answer
         if (reason === 'no-such-mailbox' && !isLast) continue
-        if (reason === 'bad-access') await this.#state.forgetCard(to)
-        if (reason === 'stale-stamp' || reason === 'bad-stamp') this.#challengesOf(api).delete(mailbox)
+        if (reason === 'bad-access') await this.#state.forgetCard(mailbox)
+        if (reason === 'stale-stamp' || reason === 'bad-stamp') this.#access.forgetChallenge(api, mailbox)
         if (reason === 'no-such-mailbox' && !areAll) return retryLater(retryAfterMs)
-        return this.#runner.give({ kind: 'refused', id, reason, retryAfterMs })
+        return await refused(reason, retryAfterMs)
       }
     } catch {
       retryLater() // The mailbox did not refuse the envelope, so the same one is put again.
@@ -323,40 +332,8 @@ export class Outbox {
   async #stored(id: string, message: OutboxMessage, index: number): Promise<void> {
     message.record = { ...message.record, stored: index + 1 }
     // The next run need not put these envelopes again. If this is not saved it does, and the mailbox knows them.
-    if (index + 1 < message.parts.length)
+    if (index + 1 < message.parts.length && this.#messages.has(id))
       await this.#state.storage.commit(new Map([[OUT + id, packOut(message.record)]])).catch(() => {})
     this.#runner.give({ kind: 'stored', id })
-  }
-
-  /** Returns the proof that this client may write to the mailbox, or for how many milliseconds none can be had. */
-  async #prove(
-    api: MailboxApi,
-    mailbox: PeerId,
-    card: Uint8Array | undefined,
-    digest: Uint8Array,
-  ): Promise<Proof | number | 'no-such-mailbox'> {
-    const { hash } = this.#state.suite
-    const owner = parsePeerId(mailbox)
-    if (card !== undefined) {
-      const day = dayOf(Date.now())
-      return { kind: 'access', day, mac: await accessMac(hash, card, owner, day, digest) }
-    }
-    const challenge = await this.#challengeOf(api, mailbox)
-    if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
-    const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
-    const place = await stampPlace(hash, resource, digest)
-    const stamp = await makeStamp(challenge, place, { signal: this.#closing.signal })
-    return { kind: 'stamp', challenge: challenge.bytes, stamp }
-  }
-
-  async #challengeOf(api: MailboxApi, mailbox: PeerId): Promise<Challenge | number | 'no-such-mailbox'> {
-    const known = this.#challengesOf(api).get(mailbox)
-    if (known !== undefined && Date.now() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
-      return known.challenge
-    const answer = await api.getPrekeys(mailbox, 'challenge only')
-    if (answer.kind === 'refused')
-      return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
-    this.#challengesOf(api).set(mailbox, { challenge: answer.challenge, receivedAtMs: Date.now() })
-    return answer.challenge
   }
 }

@@ -2,7 +2,6 @@
 // are stored on this device first.
 
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { forgetOldPrekeys, makePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_REPLENISH_MS } from '../../protocol/mail/device-limits.ts'
 import { MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
@@ -79,8 +78,10 @@ export class PrekeyPublisher {
     const state = this.#state
     const { access } = state
     const isFirstEdge = this.#published === undefined
-    if (access === undefined || (isFirstEdge ? access.published : this.#accessKeys === access.keys)) return
-    if (!(await this.#api.setAccessKeys(peerIdText(state.me.id), access.keys))) return
+    if (access === undefined || this.#accessKeys === access.keys) return
+    // A mailbox without prekeys may be a new one, because this device was evicted.
+    if (isFirstEdge && access.published && this.#prekeysLeft > 0) return
+    if (!(await this.#api.setAccessKeys(state.address, access.keys))) return
     this.#accessKeys = access.keys
     if (!isFirstEdge) return
     await state.inTurn(async () => {
@@ -95,7 +96,7 @@ export class PrekeyPublisher {
     this.#pending = (await this.#state.inTurn(() => this.#makePrekeys(prekeysLeft))) ?? this.#pending
     const pending = this.#pending
     if (pending === undefined) return
-    if (!(await this.#api.publishPrekeys(peerIdText(this.#state.me.id), pending.bytes))) return
+    if (!(await this.#api.publishPrekeys(this.#state.address, pending.bytes))) return
     this.#pending = undefined
     await this.#published?.set(pending.hour).catch(() => {}) // Then the next run publishes the same again.
   }

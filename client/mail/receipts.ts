@@ -50,7 +50,7 @@ export class Receipts {
     const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
     if (sent === undefined) {
       // A peer that never gave us an access key has no open mailbox, or wants no mail.
-      if (byMail && this.#state.peer(to).card !== undefined) this.#sender.sendByMail(to)
+      if (byMail && this.#state.writersOf(to).length > 0) this.#sender.sendByMail(to)
       return
     }
     this.#sending.add(to)

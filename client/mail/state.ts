@@ -3,7 +3,7 @@
 
 import type { Identity } from '../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type PeerId, parsePeerId } from '../../protocol/core/peer-id.ts'
+import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
@@ -15,7 +15,9 @@ import {
 import { type Correspondence, newCorrespondence } from '../../protocol/mail/crypto/session-record.ts'
 import { MAIL_PEERS_MAX, MAIL_TOLD_MAX } from '../../protocol/mail/device-limits.ts'
 import type { MailReceipt } from '../../protocol/mail/envelope-content.ts'
+import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import type { Storage } from '../core/identity/storage.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from './address.ts'
 import { MessageIds } from './message-ids.ts'
 import {
   ACCESS,
@@ -45,21 +47,24 @@ export class MailState {
   readonly me: Identity
   readonly storage: Storage
   readonly ids: MessageIds
-  readonly #peers = new Map<PeerId, PeerState>()
+  /** The id of this device. */
+  readonly device: Uint8Array
+  readonly #peers = new Map<DeviceAddress, PeerState>()
   readonly #receipts = new Map<PeerId, readonly MailReceipt[]>()
   #prekeys: Prekeys = NO_PREKEYS
   #access: AccessRecord | undefined
   #lastTurn: Promise<unknown> = Promise.resolve()
 
-  private constructor(suite: Suite, me: Identity, storage: Storage, ids: MessageIds) {
+  private constructor(suite: Suite, me: Identity, storage: Storage, ids: MessageIds, device: Uint8Array) {
+    this.device = device
     this.suite = suite
     this.me = me
     this.storage = storage
     this.ids = ids
   }
 
-  static async open(suite: Suite, me: Identity, storage: Storage): Promise<MailState> {
-    const state = new MailState(suite, me, storage, await MessageIds.restore(storage))
+  static async open(suite: Suite, me: Identity, storage: Storage, device: Uint8Array): Promise<MailState> {
+    const state = new MailState(suite, me, storage, await MessageIds.restore(storage), device)
     const [prekeys, access] = [await storage.get(PREKEYS), await storage.get(ACCESS)]
     state.#prekeys = (prekeys && unpackPrekeys(prekeys)) ?? NO_PREKEYS
     state.#access = access && unpackAccess(access)
@@ -67,7 +72,7 @@ export class MailState {
       const record = unpackPeer(bytes)
       const correspondence = record && unpackCorrespondence(record.correspondence)
       if (record === undefined || correspondence === undefined) continue
-      state.#peers.set(name.slice(PEER.length) as PeerId, { ...record, correspondence })
+      state.#peers.set(name.slice(PEER.length), { ...record, correspondence })
     }
     for (const [name, bytes] of await storage.list(RECEIPTS))
       state.#receipts.set(name.slice(RECEIPTS.length) as PeerId, unpackReceipts(bytes))
@@ -83,9 +88,19 @@ export class MailState {
 
   // ---- peers ---------------------------------------------------------------------------------------------------
 
-  peer(id: PeerId): PeerState {
-    const fresh = () => newCorrespondence(parsePeerId(id), Date.now())
+  peer(id: DeviceAddress): PeerState {
+    const { peer, device } = splitAddress(id)
+    const fresh = () => ({
+      ...newCorrespondence(parsePeerId(peer), Date.now()),
+      mailbox: parsePeerId(device),
+    })
     return this.#peers.get(id) ?? { correspondence: fresh(), card: undefined, given: undefined }
+  }
+
+  /** Returns the last used devices of the peer that gave us an access key. Receipts go to these. */
+  writersOf(peer: PeerId): readonly DeviceAddress[] {
+    const writers = [...this.#peers].filter(([id, { card }]) => card !== undefined && id.startsWith(peer))
+    return writers.slice(-MAIL_DEVICES_MAX).map(([id]) => id)
   }
 
   /** The last used first. */
@@ -93,7 +108,7 @@ export class MailState {
     return [...this.#peers.values()].map(({ correspondence }) => correspondence).reverse()
   }
 
-  has(id: PeerId): boolean {
+  has(id: DeviceAddress): boolean {
     return this.#peers.has(id)
   }
 
@@ -104,20 +119,20 @@ export class MailState {
       if (given !== undefined) continue
       this.#peers.delete(id)
       changes.set(PEER + id, undefined)
-      this.#setReceipts(id, [], changes)
+      this.#setReceipts(splitAddress(id).peer, [], changes)
       return true
     }
     return false
   }
 
-  setPeer(id: PeerId, peer: PeerState, changes: Changes): void {
+  setPeer(id: DeviceAddress, peer: PeerState, changes: Changes): void {
     this.#peers.delete(id) // The last used peer is the last in the map.
     this.#peers.set(id, peer)
     changes.set(PEER + id, packPeer({ ...peer, correspondence: packCorrespondence(peer.correspondence) }))
   }
 
   /** Forgets the peer's access key, because its mailbox refused it. */
-  async forgetCard(id: PeerId): Promise<void> {
+  async forgetCard(id: DeviceAddress): Promise<void> {
     await this.inTurn(async () => {
       const peer = this.#peers.get(id)
       if (peer?.card === undefined) return
@@ -128,6 +143,10 @@ export class MailState {
   }
 
   // ---- this client's keys --------------------------------------------------------------------------------------
+
+  get address(): DeviceAddress {
+    return deviceAddress(peerIdText(this.me.id), peerIdText(this.device))
+  }
 
   get prekeys(): Prekeys {
     return this.#prekeys

@@ -3,11 +3,12 @@
 //   out/<message>               a message in the outbox          out/<message>/<i>   its parts, plain or encrypted
 //   in/<number>                 a received message that the application has not handled
 //   part/<peer>/<message>/<i>   a part of an incomplete message
-//   peer/<peer>                 the session with a peer, and its access key
+//   peer/<address>              the session with a device of a peer, and its access key
 //   receipts/<peer>             receipts that are still to be sent to it
 //   ids/<number>                a block of ids of received messages
 //   published/<edge>            the hour of the prekey that an edge was last given
 //   prekeys, access             this client's own keys
+//   device                      the id of this device
 //
 // The storage is encrypted, so a record that cannot be read is one of another version. It is ignored.
 
@@ -28,6 +29,7 @@ export const PEER = 'peer/'
 export const RECEIPTS = 'receipts/'
 export const IDS = 'ids/'
 export const PREKEYS = 'prekeys'
+export const DEVICE = 'device'
 export const ACCESS = 'access'
 
 export type Changes = Map<string, Uint8Array | undefined>
@@ -61,6 +63,8 @@ export interface OutRecord {
   readonly parts: number
   /** How many of the envelopes the mailbox has. Undefined while the parts are not encrypted. */
   readonly stored: number | undefined
+  /** The devices that it is encrypted for. Each has an equal run of the envelopes. An empty address: that mailbox refused it. */
+  readonly addresses: readonly string[]
 }
 
 const VERSION = 1
@@ -73,7 +77,7 @@ export function packOut(record: OutRecord): Uint8Array {
     .u8(record.isMessage ? 1 : 0)
     .u16(record.parts)
     .u16(record.stored ?? NOT_SEALED)
-    .text(record.to)
+    .text([record.to, ...record.addresses].join(' '))
     .done()
 }
 
@@ -82,8 +86,10 @@ export function unpackOut(bytes: Uint8Array): OutRecord | undefined {
     const priority = readPriority(from)
     const [order, sentAtMs, expiresAtMs] = [from.u64(), from.u64(), from.u64()]
     const [isMessage, parts, stored] = [from.u8() === 1, from.u16(), from.u16()]
+    const [to = '', ...addresses] = from.text(from.remaining).split(' ')
     return {
-      to: from.text(from.remaining),
+      to,
+      addresses,
       priority,
       order,
       sentAtMs,

@@ -13,6 +13,8 @@ export type TabMessage =
   /** This tab does the mail. Others send it their messages again. */
   | { readonly kind: 'elected' }
   | { readonly kind: 'send'; readonly message: MailedMessage }
+  /** A link delivered this message to one device of the peer. */
+  | { readonly kind: 'copy'; readonly message: MailedMessage }
   | { readonly kind: 'cancel'; readonly id: string }
   | {
       readonly kind: 'settled'
@@ -20,6 +22,8 @@ export type TabMessage =
       readonly outcome: Receipt | { readonly code: ErrorCode; readonly message: string }
     }
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
+  /** The application of this tab has handled a received message. */
+  | { readonly kind: 'handled'; readonly key: string }
   | { readonly kind: 'receipt'; readonly receipt: MailReceipt }
 
 export interface MailTabs {
@@ -27,19 +31,26 @@ export interface MailTabs {
   close(): void
 }
 
-export function connectTabs(name: string, receive: (message: TabMessage) => void): MailTabs {
+/** Messages name their device, because one process may open the same identity from two directories. */
+export function connectTabs(
+  name: string,
+  device: Promise<string>,
+  receive: (message: TabMessage) => void,
+): MailTabs {
   const channel = new BroadcastChannel(`waypost mail ${name}`)
-  channel.onmessage = ({ data }: MessageEvent<TabMessage>) => receive(data)
+  channel.onmessage = async ({ data: [from, message] }: MessageEvent<[string, TabMessage]>) => {
+    if (from === (await device) && !isClosed) receive(message)
+  }
   // A process in Node does not stay alive for this.
   ;(channel as { unref?: () => void }).unref?.()
   let isClosed = false
   return {
     post: (message) => {
-      if (!isClosed) channel.postMessage(message)
+      if (!isClosed) void device.then((from) => channel.postMessage([from, message]))
     },
     close: () => {
       isClosed = true
-      channel.close()
+      void device.then(() => channel.close())
     },
   }
 }

@@ -10,9 +10,7 @@ import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodeMail, type HelloFrame, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { type CallerRecord, newCaller } from '../../protocol/mail/mailbox/connection.ts'
@@ -44,7 +42,9 @@ import {
   upgraded,
 } from '../core/websocket.ts'
 import { type Caller, MailboxConnections } from './connections.ts'
+import { storeDevice, storedDevices } from './device-store.ts'
 import { ProofVerifier } from './proof-verifier.ts'
+import { storePublication } from './publication.ts'
 import { type MailboxNamespace, PutForwarder } from './put-forwarder.ts'
 import { type Answer, PutQueue } from './put-queue.ts'
 import { type RegistryNamespace, RegistryNotifier } from './registry-notifier.ts'
@@ -214,18 +214,7 @@ export class RelayMailbox extends EdgeObject<Settings> {
 
   /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
   publish(publication: Uint8Array): number {
-    const split = splitPublication(publication)
-    if (split === undefined) throw new TypeError('no publication')
-    const newest = this.#owner.prekeyHead()
-    if (newest !== undefined && equalBytes(newest, split.head)) return this.#owner.oneTimeLeft
-    const oneTime = split.oneTime.map(({ bytes }, id) => ({ id, bytes }))
-    const left = this.#prekeys.publish({
-      head: split.head,
-      oneTime,
-      replaces: newest !== undefined && !isSamePrekey(newest, split.head),
-    })
-    if (left === undefined) throw new TypeError('too many one-time prekeys')
-    return left
+    return storePublication(this.#owner, this.#prekeys, publication)
   }
 
   /** Returns true if the owner has opened the mailbox. */
@@ -247,6 +236,19 @@ export class RelayMailbox extends EdgeObject<Settings> {
   setAccess(rules: AccessRules): void {
     this.#open()
     this.#owner.setAccess(rules)
+  }
+
+  devices() {
+    return this.#owner.opened ? storedDevices(this.ctx.storage) : []
+  }
+
+  addDevice(id: string) {
+    this.#open()
+    return storeDevice(this.ctx.storage, id, Date.now())
+  }
+
+  deletePrekeys(): void {
+    this.#owner.deletePrekeys()
   }
 
   /** Called by the registry. Undefined if the mailbox was never opened. */
@@ -389,10 +391,4 @@ export class RelayMailbox extends EdgeObject<Settings> {
 function randomIncarnation(): number {
   const [high, low] = crypto.getRandomValues(new Uint32Array(2)) as unknown as [number, number]
   return (high * 2 ** 32 + low) % SEQ_LIMIT
-}
-
-/** True if the owner made both publications on one device, at most a week apart. */
-function isSamePrekey(one: Uint8Array, other: Uint8Array): boolean {
-  const [before, now] = [readHead(one), readHead(other)]
-  return before !== undefined && now !== undefined && equalBytes(before.publicKey, now.publicKey)
 }

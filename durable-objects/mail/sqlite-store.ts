@@ -227,6 +227,14 @@ export class SqliteOwnerStore implements OwnerStore {
     })
   }
 
+  deletePrekeys(): void {
+    if (!this.opened) return
+    this.#tables.change(MANY, ({ forgetOneTime, forgetHeads }) => {
+      forgetOneTime.run({ before: Number.MAX_SAFE_INTEGER })
+      forgetHeads.run({ before: Number.MAX_SAFE_INTEGER })
+    })
+  }
+
   drawOneTime(): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
     const first = this.#tables.exist ? this.#tables.statements.firstOneTime.get() : undefined
     if (first === undefined) return undefined

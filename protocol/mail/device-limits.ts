@@ -56,3 +56,7 @@ export const MAIL_IDS_REMEMBERED = 32_768
 export const MAIL_RECEIPT_DELAY_MS = 2_000
 /** Receipts in one envelope. */
 export const MAIL_RECEIPTS_MAX = 100
+/** Messages over a link use a peer's device list for this long. A request for each of them would cost more than the message. */
+export const MAIL_DEVICE_CACHE_MS = 60_000
+/** A device that stays connected tells the edge this often that it is in use. */
+export const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000

@@ -61,3 +61,7 @@ export const MAIL_SKIPPED_MAX = 1_000
  * deleted.
  */
 export const MAIL_CHAINS_MAX = 6
+/** Devices of one identity. Each costs a sender one more envelope. Above the limit a new device evicts the least recently seen one. */
+export const MAIL_DEVICES_MAX = 4
+/** A device gets no new mail if another one was seen this much later. Its envelopes would expire unread. */
+export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000

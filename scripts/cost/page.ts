@@ -145,6 +145,9 @@ ${perMillion([
 Small mails that arrive together share a row, up to ${MAILBOX_LOT_LETTERS_MAX} of them. If the owner acknowledges them together, that costs one more row. If it acknowledges
 them one by one, each costs a row, because the mailbox writes the others again.
 
+These figures leave out devices. The SDK asks for the recipient’s device list before a mail, which is one more request to the Worker and to an
+object. Each further device has its own mailbox and gets its own copy. A device that connects writes to the list at most once an hour.
+
 Setting an alarm costs a row. One alarm serves all mails that expire later. So a mailbox whose mails are kept for a week sets one alarm a week. If each mail
 expires earlier than all before it, each sets an alarm, and costs ${LETTER_ROWS.put + LETTER_ROWS.taken + 1} rows instead of ${LETTER_ROWS.put + LETTER_ROWS.taken}.
 

@@ -273,7 +273,7 @@ describe('ten thousand unknown senders', () => {
     const storage = memoryStorage()
     const suite = await openSuite()
     const { id, key } = await newOwner()
-    const state = await MailState.open(suite, { id, key }, storage)
+    const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
     state.setPeer(friend, { ...state.peer(friend), given: suite.random(32) }, changes)

@@ -52,6 +52,7 @@ export interface Lies {
 
 export class Box {
   readonly id: string
+  devices: string[] = []
   head: Uint8Array | undefined
   oneTime: Uint8Array[] = []
   letters: HostileLetter[] = []
@@ -132,6 +133,7 @@ export class HostileEdge {
     if (method === 'POST' && rest === 'messages') return this.#put(box, body)
     if (method === 'PUT' && rest === 'prekeys') return this.lies.publish?.(id) ?? publish(box, body)
     if (method === 'PUT') return { status: 204 }
+    if (rest === 'devices') return { status: 200, body: { devices: box.devices } }
     return this.#draw(box, url.searchParams)
   }
 
@@ -181,7 +183,8 @@ export class HostileEdge {
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex): void {
-    const id = new URL(request.url ?? '/', 'http://edge').pathname.split('/')[3] ?? ''
+    const url = new URL(request.url ?? '/', 'http://edge')
+    const id = url.pathname.split('/')[3] ?? ''
     this.homes++
     const box = this.box(id)
     const home = new MailboxSocket(request, socket, (ids) => {
@@ -190,6 +193,7 @@ export class HostileEdge {
       box.letters = box.letters.filter((letter) => !gone.has(toBase64url(letter.id)))
     })
     box.home = home
+    box.devices = url.searchParams.getAll('device')
     if (this.lies.home?.(home, box) === true) return
     home.ready(box.letters.length, box.oneTime.length)
     home.letters(box.letters)

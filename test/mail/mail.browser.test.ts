@@ -1,4 +1,4 @@
-// Mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and lose their mailbox to another
+// Mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and share an identity with another
 // device.
 
 import type { Page } from 'playwright-core'
@@ -132,20 +132,22 @@ describe('mail between browsers that are never online together', () => {
 })
 
 describe('mail in three tabs of one identity', () => {
-  it.each([0, 1, 2])('mail in three tabs: a message arrives once, though tab %i closes', async (closed) => {
+  it.each([0, 1, 2])('mail in three tabs: a message arrives once, though tab %i crashes', async (killed) => {
     const [alice, first] = [await browser.page(), await browser.page()]
     const tabs = [first, await browser.tabBeside(first), await browser.tabBeside(first)]
     await arrives(alice)
     let id = ''
     for (const tab of tabs) id = await arrives(tab)
     await isOpen(first)
+    for (const tab of tabs.slice(1))
+      await expect.poll(async () => (await statusOf(tab))?.state).toBe('waiting')
     const texts = Array.from({ length: 20 }, (_, i) => `message ${i}`)
     const sending = texts.map((text) => sends(alice, id, text))
     await sending[5]
-    await tabs[closed]?.close()
+    await browser.killPage(tabs[killed] as Page)
     await Promise.all(sending)
     await sends(alice, id, 'the last')
-    for (const tab of tabs.filter((_, i) => i !== closed))
+    for (const tab of tabs.filter((_, i) => i !== killed))
       await expect.poll(() => textsOf(tab)).toEqual([...texts, 'the last'])
   })
 })
@@ -284,7 +286,7 @@ describe('mail for a peer with a link', () => {
 })
 
 describe('mail on a second device', () => {
-  it('second device: takes over the mailbox, and the first one reports that and does not compete', async () => {
+  it('second device: gets each message, and so does the first', async () => {
     const [phone, desk, alice] = [await browser.page(), await browser.page(), await browser.page()]
     const id = await arrives(phone)
     await isOpen(phone)
@@ -292,11 +294,8 @@ describe('mail on a second device', () => {
     await desk.evaluate((backup) => sdk.identities.import('me', backup, 'correct horse'), backup)
     expect(await arrives(desk)).toBe(id)
     await isOpen(desk)
-    await expect.poll(async () => (await statusOf(phone))?.state).toBe('superseded')
     await arrives(alice)
-    await sends(alice, id, 'to whoever you are')
-    await expect.poll(() => textsOf(desk)).toEqual(['to whoever you are'])
-    expect([(await statusOf(phone))?.state, (await statusOf(desk))?.state]).toEqual(['superseded', 'open'])
-    expect(await textsOf(phone)).toEqual([])
+    await sends(alice, id, 'to both')
+    for (const device of [phone, desk]) await expect.poll(() => textsOf(device)).toEqual(['to both'])
   })
 })

@@ -3,12 +3,13 @@
 
 import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import { CAPABILITY, checkPass } from '../../protocol/core/crypto/admission/pass.ts'
-import { parsePeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId, parsePeerId } from '../../protocol/core/peer-id.ts'
 import { GRANT_HEADER, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
+import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { AccessRules, PutOutcome, StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
@@ -16,6 +17,7 @@ import { passCode } from '../core/admission.ts'
 import { passCheck } from '../core/admission-context.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
+import { described, networkName, text } from '../core/schema.ts'
 
 /** The mailbox object, by the methods that the Worker calls. */
 export interface MailboxStub {
@@ -47,6 +49,14 @@ export interface MailboxStub {
     { readonly head: Uint8Array | undefined; readonly oneTime: Uint8Array | undefined } | undefined
   >
   setAccess(rules: AccessRules): Promise<void>
+  devices(): Promise<readonly ListedDevice[]>
+  addDevice(id: string): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
+  deletePrekeys(): Promise<void>
+}
+
+export const mailboxQuery = {
+  network: networkName,
+  device: described("One of the owner's devices. Default: the first", text({ pattern: '^b[a-z2-7]+$' })),
 }
 
 interface Bindings extends Env {
@@ -60,10 +70,34 @@ export interface AddressedMailbox {
   readonly stub: MailboxStub
 }
 
-export function mailboxOf(c: EdgeContext): AddressedMailbox {
+export function mailboxOf(c: EdgeContext, slot = 0): AddressedMailbox {
   const network = c.get('network')
   const id = parsePeerId(c.req.param('id') ?? '')
-  return { network, id, stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id)) }
+  return { network, id, stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot)) }
+}
+
+/** Returns the mailbox object of the device that the request names, or undefined if the owner has no such device. */
+export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
+  const { stub } = mailboxOf(c)
+  const device = c.req.query('device')
+  if (device === undefined) return stub
+  const slot = (await stub.devices()).findIndex(({ id }) => id === device)
+  return slot < 0 ? undefined : mailboxOf(c, slot).stub
+}
+
+/** Like `deviceMailbox`, but adds a new device if its id is valid. Call this only for the owner. */
+export async function registerDevice(c: EdgeContext): Promise<MailboxStub | undefined> {
+  const device = c.req.query('device')
+  if (device === undefined || !isPeerId(device)) return deviceMailbox(c)
+  const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device)
+  const { stub } = mailboxOf(c, slot)
+  // The new device cannot decrypt messages for the prekeys of the evicted one.
+  if (hasEvicted) await stub.deletePrekeys()
+  return stub
+}
+
+export function refuseUnknownDevice(c: EdgeContext): Response {
+  return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
 }
 
 /** Returns an error response unless the pass of the request belongs to the owner of the mailbox. */

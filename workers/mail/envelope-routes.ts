@@ -21,14 +21,20 @@ import {
   json,
   list,
   ms,
-  networkName,
   object,
   peerId,
   priority,
   type TypeOf,
   text,
 } from '../core/schema.ts'
-import { mailboxOf, refuseUnlessOwner, stampAudience } from './admission.ts'
+import {
+  deviceMailbox,
+  mailboxOf,
+  mailboxQuery,
+  refuseUnknownDevice,
+  refuseUnlessOwner,
+  stampAudience,
+} from './admission.ts'
 
 const StoredEnvelope = object(
   { id: base64url, known: described('It had been stored before', flag), expiresAt: ms },
@@ -56,7 +62,7 @@ export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
     summary: 'Put an envelope into a mailbox',
     path,
-    query: { network: networkName },
+    query: mailboxQuery,
     body: bytes('Priority, time to live, proof and envelope (protocol/core/wire/WIRE.md)'),
     answers: { 200: json('It was stored before', StoredEnvelope), 201: json('It is stored', StoredEnvelope) },
     errors: {
@@ -74,11 +80,12 @@ export const envelopeRoutes: Routes = {
     access: 'mail',
     path,
     query: {
-      network: networkName,
+      ...mailboxQuery,
       cursor: described('Of the previous page', base64url),
       limit: described('Envelopes of a page', integer({ minimum: 1, default: MAILBOX_PAGE_LETTERS_MAX })),
     },
     answers: { 200: json('A page', EnvelopePage) },
+    errors: { 404: ['no-such-mailbox'] },
     handler: readEnvelopes,
   },
   'DELETE /v1/mailboxes/:id/messages/:ids': {
@@ -93,8 +100,9 @@ export const envelopeRoutes: Routes = {
         text({ pattern: '^[\\w-]{22}(,[\\w-]{22})*$' }),
       ),
     },
-    query: { network: networkName },
+    query: mailboxQuery,
     answers: { 200: json('How many of them existed', object({ taken: count }, 'DeletedEnvelopes')) },
+    errors: { 404: ['no-such-mailbox'] },
     handler: deleteEnvelopes,
   },
 }
@@ -130,7 +138,9 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
   const body = await readAtMost(c.req.raw, MAILBOX_MESSAGE_BYTES_MAX)
   if (body === undefined) return refuse(c, 413, 'too-large', PUT_ERRORS['too-large'][1])
 
-  const { outcome, id } = await mailboxOf(c).stub.put(await stampAudience(c), body)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
+  const { outcome, id } = await stub.put(await stampAudience(c), body)
   if (!outcome.ok) {
     const { reason, retryAfterMs } = outcome
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
@@ -151,7 +161,9 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
 
   const cursor = c.req.query('cursor')
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_LETTERS_MAX)
-  const page = await mailbox.stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
+  const page = await stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit)
   if (page === undefined)
     return refuse(
       c,
@@ -191,7 +203,9 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
       `each id must be ${LETTER_ID_BYTES} bytes in base64url, separated by commas`,
     )
 
-  const taken = await mailbox.stub.took(ids)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
+  const taken = await stub.took(ids)
   if (taken === undefined)
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
   return c.json({ taken }, 200, NO_STORE)

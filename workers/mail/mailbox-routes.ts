@@ -12,6 +12,7 @@ import {
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
@@ -38,11 +39,27 @@ import {
   peerId,
   type TypeOf,
 } from '../core/schema.ts'
-import { admitSocket, mailboxOf, refuseUnlessOwner, stampAudience } from './admission.ts'
+import {
+  admitSocket,
+  deviceMailbox,
+  mailboxOf,
+  mailboxQuery,
+  refuseUnknownDevice,
+  refuseUnlessOwner,
+  registerDevice,
+  stampAudience,
+} from './admission.ts'
 
 const DrawnPrekeys = object(
   { bundle: nullable(base64url), challenge: base64url, difficulty: count },
   'DrawnPrekeys',
+)
+const DeviceList = object(
+  {
+    devices: described('Send an envelope to each', list(peerId)),
+    first: described('The device that requests without `device` address', nullable(peerId)),
+  },
+  'DeviceList',
 )
 const AccessRulesBody = object(
   {
@@ -53,7 +70,7 @@ const AccessRulesBody = object(
 )
 
 const path = { id: peerId }
-const query = { network: networkName }
+const query = mailboxQuery
 
 export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id': {
@@ -64,6 +81,14 @@ export const mailboxRoutes: Routes = {
     answers: { 101: { description: 'The socket. If it is refused, it says why and closes' } },
     errors: { 426: ['upgrade-required'] },
     handler: openMailbox,
+  },
+  'GET /v1/mailboxes/:id/devices': {
+    summary: "List the devices of a mailbox's owner",
+    priority: 'normal',
+    path,
+    query: { network: networkName },
+    answers: { 200: json('The list is empty if the owner has named no device', DeviceList) },
+    handler: listDevices,
   },
   'PUT /v1/mailboxes/:id/prekeys': {
     summary: 'Publish prekeys',
@@ -80,6 +105,7 @@ export const mailboxRoutes: Routes = {
     errors: {
       400: ['malformed'],
       403: ['wrong-key', 'wrong-signature'],
+      404: ['no-such-mailbox'],
       410: ['expired'],
       415: ['unsupported-media-type'],
     },
@@ -105,7 +131,7 @@ export const mailboxRoutes: Routes = {
     query,
     body: json('All rules. They replace the old ones', AccessRulesBody),
     answers: { 204: { description: 'They are in force' } },
-    errors: { 415: ['unsupported-media-type'] },
+    errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
     handler: setAccess,
   },
 }
@@ -132,7 +158,15 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
     // The mailbox does not get the other offered subprotocols, because one of them is the pass.
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   })
-  return mailbox.stub.fetch(new Request(c.req.url, { headers }))
+  const stub = await (HELLO_HEADER in admitted ? registerDevice(c) : deviceMailbox(c))
+  if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
+  return stub.fetch(new Request(c.req.url, { headers }))
+}
+
+async function listDevices(c: EdgeContext): Promise<Response> {
+  const all = await mailboxOf(c).stub.devices()
+  const body: TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
+  return c.json(body, 200, NO_STORE)
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
@@ -157,11 +191,15 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
     return refuse(c, 413, 'too-large', `the body must have at most ${PUBLICATION_BYTES_MAX} bytes`)
   const wrong = await verifyPublication(await admissionContext(c.env), body, mailbox.id, Date.now())
   if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
-  return c.json({ oneTime: await mailbox.stub.publish(body) }, 200, NO_STORE)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
+  return c.json({ oneTime: await stub.publish(body) }, 200, NO_STORE)
 }
 
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
-  const { network, id, stub } = mailboxOf(c)
+  const { network, id } = mailboxOf(c)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
   const drawn = isChallengeOnly ? (await stub.opened()) && {} : await stub.draw()
@@ -195,7 +233,9 @@ async function setAccess(c: EdgeContext): Promise<Response> {
       'malformed',
       `the body must be { "keys", "strangers" }: up to ${MAILBOX_ACCESS_KEYS_MAX} keys of 32 bytes in base64url, and a boolean`,
     )
-  await mailbox.stub.setAccess(rules)
+  const stub = await registerDevice(c)
+  if (stub === undefined) return refuseUnknownDevice(c)
+  await stub.setAccess(rules)
   return c.body(null, 204, NO_STORE)
 }
 

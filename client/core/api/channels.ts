@@ -162,7 +162,7 @@ export class Channels<From> {
     options: SendOptions & { readonly to?: To } = {},
   ): Promise<Receipt> {
     checkSendOptions('send', options)
-    const id = newMessageId()
+    const id = newMessageId(!(options.to as Partial<Tab> | undefined)?.connectionId)
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
     const most = options.reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX
     if (bytes.length > most)
@@ -181,7 +181,7 @@ export class Channels<From> {
     if (options.to === undefined) throw new TypeError('request: `to` is missing; a request goes to one peer')
     const tab = this.#owner.tabOf(options.to)
     const number = ++this.#lastRequest
-    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(), message, number], 'message')
+    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(false), message, number], 'message')
     // At once, so that it arrives before messages that are sent after it.
     const sending = this.#owner.send(bytes, { ...options, to: tab })
     sending.catch(() => {}) // `answer` reports it.
@@ -291,8 +291,11 @@ class NamedChannel<From> {
   }
 }
 
-function newMessageId(): Uint8Array {
-  return crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
+/** The lowest bit of the first byte tells the receiving tab whether to pass the message on to its other tabs. */
+function newMessageId(isForAllTabs: boolean): Uint8Array {
+  const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
+  id[0] = ((id[0] as number) << 1) | Number(isForAllTabs)
+  return id
 }
 
 function checkSendOptions(what: string, options: SendOptions): void {

@@ -29,8 +29,11 @@ export interface ReceivedMessage {
 export interface AwayHandler {
   /** Called for every message, because any link may fail. Resolves when the peer, or its mailbox, has the message. */
   send(message: OutgoingMessage): Promise<Receipt>
-  /** Returns false if the message has been received before. Called for messages that a link brought. */
-  isNew(from: PeerId, id: Uint8Array): Promise<boolean>
+  /**
+   * Returns false if the message has been received before. Called for messages that a link brought. A new message whose id begins with
+   * an odd byte is passed on to the other tabs of the identity.
+   */
+  isNew(from: PeerId, id: Uint8Array, data: Uint8Array, via: Via): Promise<boolean>
   /** The peer has left, and its link delivers nothing for now. */
   peerLeft(peer: PeerId): void
 }
@@ -39,6 +42,8 @@ export interface AwayHandler {
 export interface MessageOutlet {
   /** Gives the application a message. Resolves when it has handled the message. Returns undefined if it has done so already. */
   deliver(message: ReceivedMessage): Promise<unknown> | undefined
+  /** Resolves to true if any tab of the identity has blocked the peer. */
+  isBlocked(peer: PeerId): Promise<boolean>
   /** Tells the application what became of a message that it sent. */
   report(receipt: MailReceipt): void
 }

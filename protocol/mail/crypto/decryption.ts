@@ -241,10 +241,11 @@ async function openFirst(
   const begun = await introduced(suite, me.id, prekeys, found, envelope, nowMs)
   if (typeof begun === 'string') return dropped(begun)
   const { from, mailbox, session } = begun
-  const known = me.correspondences.find(({ peer }) => equalBytes(peer, from))
-  const before = known ?? newCorrespondence(from, nowMs)
-  const isLatest = before.sessions.every(({ peerLife }) => peerLife <= session.peerLife)
-  const correspondence = isLatest ? { ...before, mailbox } : before
+  // Each device of the sender names its own mailbox, and has its own correspondence.
+  const known = me.correspondences.find(
+    (one) => equalBytes(one.peer, from) && equalBytes(one.mailbox ?? mailbox, mailbox),
+  )
+  const correspondence = { ...(known ?? newCorrespondence(from, nowMs)), mailbox }
   const opened = await openOn(suite, me, { correspondence, session, turn: 0, number }, salt, envelope, nowMs)
   if (opened.kind === 'drop') return opened
   return { ...opened, prekeys: spent(prekeys, found.signed, found.address.oneTimeId, id), introduced: true }

@@ -1,4 +1,5 @@
 // The name of a mailbox's Durable Object. It is made of the network and the owner's id, and the object reads both from it.
+// The mailboxes of further devices end with their slot (device-list.ts).
 
 import { isNetworkName } from '../../core/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/peer-id.ts'
@@ -10,13 +11,13 @@ export interface MailboxPlace {
 }
 
 /** Each network has its own objects. A network name contains no slash, so the first slash ends it. */
-export function mailboxObjectName(network: string, id: Uint8Array | PeerId): string {
-  return `${network}/${typeof id === 'string' ? id : peerIdText(id)}`
+export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot = 0): string {
+  return `${network}/${typeof id === 'string' ? id : peerIdText(id)}${slot === 0 ? '' : `#${slot}`}`
 }
 
 /** Returns undefined for other names, such as the object that the health route asks. */
 export function placeOf(name: string | null | undefined): MailboxPlace | undefined {
-  const [network = '', id = '', ...more] = (name ?? '').split('/')
+  const [network = '', id = '', ...more] = (name ?? '').replace(/#\d+$/, '').split('/')
   if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) return undefined
   return { network, id: parsePeerId(id) }
 }

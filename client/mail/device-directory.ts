@@ -1,0 +1,59 @@
+// Asks the edge which devices a peer has. The list is not signed: a false entry gets nothing readable, because the peer signs all prekeys.
+
+import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
+import type { PeerId } from '../core/types.ts'
+import { type DeviceAddress, deviceAddress } from './address.ts'
+import type { MailServers } from './mailboxes.ts'
+
+/** Undefined if the edge did not answer. */
+type Addresses = readonly DeviceAddress[] | undefined
+
+interface Lookup {
+  readonly askedAtMs: number
+  readonly addresses: Promise<Addresses>
+  /** The last known answer, if the edge gave none this time. */
+  readonly hasSeveral: Promise<boolean>
+}
+
+export class DeviceDirectory {
+  readonly #servers: () => MailServers
+  readonly #lookups = new Map<PeerId, Lookup>()
+
+  constructor(servers: () => MailServers) {
+    this.#servers = servers
+  }
+
+  /** Returns a list that is newer than the message. Messages that wait together share one request. */
+  async addressesOf(peer: PeerId, sentAtMs: number): Promise<Addresses> {
+    return (await this.#since(peer, sentAtMs)?.addresses) ?? this.#lookUp(peer).addresses
+  }
+
+  hasSeveral(peer: PeerId): Promise<boolean> {
+    return (this.#since(peer, 0) ?? this.#lookUp(peer)).hasSeveral
+  }
+
+  #since(peer: PeerId, sinceMs: number): Lookup | undefined {
+    const known = this.#lookups.get(peer)
+    if (known === undefined || known.askedAtMs > Date.now()) return undefined // The clock may be set back.
+    return known.askedAtMs > Math.max(sinceMs, Date.now() - MAIL_DEVICE_CACHE_MS) ? known : undefined
+  }
+
+  #lookUp(peer: PeerId): Lookup {
+    const before = this.#lookups.get(peer)?.hasSeveral ?? false
+    const addresses = this.#fetch(peer)
+    const hasSeveral = addresses.then((all) => (all === undefined ? before : all.length > 1))
+    const lookup = { askedAtMs: Date.now(), addresses, hasSeveral }
+    if (this.#lookups.size >= MAIL_PEERS_MAX) this.#lookups.clear()
+    this.#lookups.set(peer, lookup)
+    return lookup
+  }
+
+  async #fetch(peer: PeerId): Promise<Addresses> {
+    const { apis, areAll } = this.#servers()
+    for (const api of apis) {
+      const devices = await api.getDevices(peer)
+      if (devices?.length !== 0) return devices?.map((device) => deviceAddress(peer, device))
+    }
+    return areAll ? [peer] : undefined
+  }
+}

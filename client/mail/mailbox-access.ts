@@ -1,0 +1,106 @@
+// Gets what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each envelope.
+
+import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
+import type { Challenge } from '../../protocol/core/crypto/admission/challenge.ts'
+import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
+import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
+import { parsePeerId } from '../../protocol/core/peer-id.ts'
+import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
+import { accessMac, dayOf, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
+import type { Proof } from '../../protocol/mail/frames.ts'
+import { makeStamp } from '../core/edge/proof-of-work.ts'
+import { type DeviceAddress, splitAddress } from './address.ts'
+import type { MailboxApi } from './mailbox-api.ts'
+import type { MailServers } from './mailboxes.ts'
+import type { MailState } from './state.ts'
+
+interface KnownChallenge {
+  readonly challenge: Challenge
+  readonly receivedAtMs: number
+}
+
+export class MailboxAccess {
+  readonly #state: MailState
+  readonly #network: string
+  readonly #servers: () => MailServers
+  /** By edge, then by mailbox. */
+  readonly #challenges = new WeakMap<MailboxApi, Map<DeviceAddress, KnownChallenge>>()
+  readonly #closing = new AbortController()
+
+  constructor(state: MailState, network: string, servers: () => MailServers) {
+    this.#state = state
+    this.#network = network
+    this.#servers = servers
+  }
+
+  close(): void {
+    this.#closing.abort()
+  }
+
+  forgetChallenge(api: MailboxApi, mailbox: DeviceAddress): void {
+    this.#challengesOf(api).delete(mailbox)
+  }
+
+  /** Returns undefined if the session with the peer needs no prekeys. */
+  async fetchBundle(
+    to: DeviceAddress,
+  ): Promise<Bundle | undefined | 'no-mailbox' | 'refused' | 'later' | 'unreachable'> {
+    const { correspondence } = this.#state.peer(to)
+    if (!needsBundle(correspondence, Date.now())) return undefined
+    const { apis, areAll } = this.#servers()
+    for (const api of apis) {
+      const answer = await api.getPrekeys(to, 'bundle')
+      if (answer.kind === 'refused') {
+        if (answer.reason === 'no-such-mailbox') continue
+        return 'unreachable'
+      }
+      this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: Date.now() })
+      if (answer.bundle === undefined) return 'later' // The mailbox is new. Its owner publishes prekeys next.
+      const bundle = await readBundle(this.#state.suite, answer.bundle, correspondence.peer, Date.now())
+      return bundle.kind === 'bundle' ? bundle : 'refused'
+    }
+    return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an edge that does not answer now.
+  }
+
+  #challengesOf(api: MailboxApi): Map<DeviceAddress, KnownChallenge> {
+    const challenges = this.#challenges.get(api) ?? new Map<DeviceAddress, KnownChallenge>()
+    this.#challenges.set(api, challenges)
+    return challenges
+  }
+
+  /** Returns the proof that this client may write to the mailbox, or for how many milliseconds none can be had. */
+  async prove(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    card: Uint8Array | undefined,
+    digest: Uint8Array,
+  ): Promise<Proof | number | 'no-such-mailbox'> {
+    const { hash } = this.#state.suite
+    const owner = parsePeerId(splitAddress(mailbox).peer)
+    if (card !== undefined) {
+      const day = dayOf(Date.now())
+      return { kind: 'access', day, mac: await accessMac(hash, card, owner, day, digest) }
+    }
+    const challenge = await this.#challengeOf(api, mailbox)
+    if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
+    const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
+    const place = await stampPlace(hash, resource, digest)
+    const stamp = await makeStamp(challenge, place, { signal: this.#closing.signal })
+    return { kind: 'stamp', challenge: challenge.bytes, stamp }
+  }
+
+  async #challengeOf(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+  ): Promise<Challenge | number | 'no-such-mailbox'> {
+    const known = this.#challengesOf(api).get(mailbox)
+    if (known !== undefined && Date.now() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
+      return known.challenge
+    const answer = await api.getPrekeys(mailbox, 'challenge only')
+    if (answer.kind === 'refused')
+      return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
+    this.#challengesOf(api).set(mailbox, { challenge: answer.challenge, receivedAtMs: Date.now() })
+    return answer.challenge
+  }
+}

@@ -1,0 +1,140 @@
+// Mail for an identity on several devices, through a real edge. Each device is a directory.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { identitiesIn } from '../../client/node.ts'
+import { codeOf, newRoom } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { hasMailbox, type MailPeer, openMailPeer } from './clients.ts'
+
+const PASSPHRASE = 'five random words or more'
+const ENVELOPES_MAX = 100
+const root = mkdtempSync(join(tmpdir(), 'waypost-devices-'))
+let edge: LocalEdge
+let folder = ''
+let backup: string | undefined
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { MAILBOX_LETTERS_MAX: `${ENVELOPES_MAX}` } })
+}, 90_000)
+afterAll(async () => {
+  await edge?.stop()
+  rmSync(root, { recursive: true, force: true })
+})
+beforeEach(() => {
+  folder = mkdtempSync(join(root, 'test-'))
+  backup = undefined
+})
+
+const openTab = (device: string) =>
+  openMailPeer(edge.url, { identity: 'me', directory: join(folder, device) })
+
+async function open(device: string): Promise<MailPeer> {
+  const peer = await openTab(device)
+  await hasMailbox(peer)
+  return peer
+}
+
+/** Opens the identity of 'phone' on another device. */
+async function addDevice(device: string): Promise<MailPeer> {
+  backup ??= await identitiesIn(join(folder, 'phone')).export('me', PASSPHRASE)
+  await identitiesIn(join(folder, device)).import('me', backup, PASSPHRASE)
+  return open(device)
+}
+
+async function link(one: MailPeer, other: MailPeer) {
+  const name = newRoom()
+  const [room] = await Promise.all([one.waypost.join(name), other.waypost.join(name)])
+  await expect.poll(() => room.peers.length).toBe(1)
+  return room
+}
+
+it('devices: a device that joins a conversation gets later mail, and both devices can answer', async () => {
+  const [alice, phone] = [await open('alice'), await open('phone')]
+  const to = phone.id
+  await alice.mail.send('before', { to })
+  await phone.mail.send('phone 1', { to: alice.id })
+  await expect.poll(alice.messages).toEqual(['phone 1'])
+  await (await addDevice('desk')).waypost.close()
+  const inParts = 'x'.repeat(300_000)
+  await alice.mail.send(inParts, { to })
+  await expect.poll(() => phone.received.length).toBe(2)
+  const desk = await open('desk')
+  const { id } = await desk.mail.send('desk', { to: alice.id })
+  await phone.mail.send('phone 2', { to: alice.id })
+  await expect.poll(alice.messages).toEqual(['phone 1', 'desk', 'phone 2'])
+  await alice.mail.send('after', { to })
+  await expect.poll(phone.messages).toEqual(['before', inParts, 'after'])
+  await expect.poll(desk.messages).toEqual([inParts, 'after'])
+  await expect.poll(() => desk.receipts).toContainEqual({ id, to: alice.id, state: 'read' })
+  for (const { waypost } of [alice, phone, desk]) expect(reportOf(waypost).drops).toEqual({})
+})
+
+it('devices: the full mailbox of a dead device does not stop mail for another', async () => {
+  const [alice, phone] = [await open('alice'), await open('phone')]
+  await phone.waypost.close()
+  const send = (text: string) => alice.mail.send(text, { to: phone.id, priority: 'low' })
+  const fill = async () => {
+    for (let i = 0; i <= ENVELOPES_MAX; i++) await send('filling')
+  }
+  expect(await codeOf(fill())).toBe('mailbox-full')
+  const desk = await addDevice('desk')
+  await send('hello')
+  await expect.poll(desk.messages).toEqual(['hello'])
+})
+
+it('devices: a message that a link delivers to one device reaches each device once', async () => {
+  const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
+  await link(alice, phone)
+  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('relay')
+  await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
+  await (await open('carol')).mail.send('the last', { to: phone.id })
+  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
+})
+
+it('devices: a fifth device evicts the first, which gets mail again after it reconnects', async () => {
+  const [alice, phone] = [await open('alice'), await open('phone')]
+  await alice.mail.send('before', { to: phone.id })
+  await expect.poll(phone.messages).toEqual(['before'])
+  for (const name of ['second', 'third', 'fourth']) await (await addDevice(name)).waypost.close()
+  const fifth = await addDevice('fifth')
+  await expect.poll(() => phone.status()?.state).toBe('superseded')
+  await phone.waypost.close()
+  const again = await open('phone')
+  await alice.mail.send('hello', { to: phone.id })
+  for (const device of [again, fifth]) await expect.poll(device.messages).toEqual(['hello'])
+}, 60_000)
+
+it('tabs: a message leaves the inbox when a tab without the mailbox has handled it', async () => {
+  const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
+  await expect.poll(() => second.status()?.state).toBe('waiting')
+  first.stopListening()
+  await alice.mail.send('hello', { to: first.id })
+  await expect.poll(second.messages).toEqual(['hello'])
+  await expect.poll(() => first.status()?.inbox).toBe(0)
+})
+
+it('tabs: a message over a link reaches all tabs, unless it is addressed to one', async () => {
+  const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
+  const room = await link(alice, second)
+  await alice.mail.send('to the tab', { to: room.peers[0] ?? '' })
+  expect((await alice.mail.send('to the id', { to: first.id })).via).toBe('relay')
+  await expect.poll(second.messages).toEqual(['to the tab', 'to the id'])
+  await expect.poll(first.messages).toEqual(['to the id'])
+})
+
+it('block: mail of a peer that one tab blocked reaches no tab and gets no receipt', async () => {
+  const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
+  await expect.poll(() => second.status()?.state).toBe('waiting')
+  await second.waypost.block(alice.id)
+  await alice.mail.send('blocked', { to: first.id })
+  await expect.poll(() => reportOf(first.waypost).drops).toEqual({ stranger: 1 })
+  await second.waypost.block(alice.id, false)
+  const { id } = await alice.mail.send('unblocked', { to: first.id })
+  for (const tab of [first, second]) await expect.poll(tab.messages).toEqual(['unblocked'])
+  await expect.poll(() => alice.receipts.at(-1)?.id).toBe(id)
+  expect(alice.receipts.filter((receipt) => receipt.id !== id)).toEqual([])
+})
