@@ -1,11 +1,15 @@
 // Reads the certificate's fingerprint from a session description. It binds a direct connection to its link.
+//
+// Of several fingerprints, the browser chooses which it checks (RFC 8122, section 5.1). A line that we skip could name an attacker's
+// certificate, so all lines must be the same. Firefox ESR 153 writes one line, with SHA-256.
 
-const LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})\s*$/gim
+const ANY_LINE = /^[ \t]*a[ \t]*=[ \t]*fingerprint.*/gim
+const SHA_256_LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})$/
 
-/** Returns undefined if there is no SHA-256 fingerprint, or several different ones. */
+/** Returns undefined unless every fingerprint line has the same SHA-256 fingerprint. */
 export function fingerprintOf(sdp: string): Uint8Array | undefined {
-  const found = new Set([...sdp.matchAll(LINE)].map(([, hex]) => (hex as string).toLowerCase()))
-  const [only] = found
-  if (only === undefined || found.size > 1) return undefined
-  return Uint8Array.from(only.split(':'), (byte) => Number.parseInt(byte, 16))
+  const [first = '', ...others] = new Set(sdp.match(ANY_LINE)?.map((line) => line.trimEnd().toLowerCase()))
+  const hex = SHA_256_LINE.exec(first)?.[1]
+  if (hex === undefined || others.length > 0) return undefined
+  return Uint8Array.from(hex.split(':'), (byte) => Number.parseInt(byte, 16))
 }

@@ -23,6 +23,16 @@ describe('fingerprint', () => {
   })
 
   it.each([
+    ['another algorithm', line(`${hex('ac')}:${hex('ac')}`, 'sha-512')],
+    ['an extra space', line(` ${hex('ac')}`)],
+    ['a digit missing', line(hex('c'))],
+    ['an indent', ` ${line(hex('ac'))}`],
+  ])('fingerprint: is refused beside a second line with %s', (_, second) => {
+    expect(fingerprintOf(sdp(line(hex('ab')), second))).toBeUndefined()
+    expect(fingerprintOf(sdp(second, line(hex('ab'))))).toBeUndefined()
+  })
+
+  it.each([
     ['nothing', sdp()],
     ['another algorithm', sdp(line(hex('ab'), 'sha-512'))],
     ['too little', sdp(line(hex('ab').slice(3)))],
