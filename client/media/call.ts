@@ -7,11 +7,25 @@ import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { MediaRoom, RoomOf } from '../core/features/media-handler.ts'
 import type { Tab } from '../core/types.ts'
+import { withCurrentRole } from '../core/webrtc/dtls-role.ts'
 
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
 const PICTURE_BITS_PER_SECOND = 3_000_000
 /** Less is no picture. */
 const PICTURE_BITS_LEAST = 150_000
+/** A call without a path for this long counts as blocked. A browser that has no candidates never reports a failure. */
+const CONNECT_MS_MAX = 10_000
+
+const NEEDS_TURN = 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.'
+const TURN_FAILS = 'No path to the peer, not even through TURN. Check the network and the TURN server.'
+
+export interface CallStatus {
+  readonly peer: string
+  readonly connectionId: string
+  readonly state: 'connecting' | 'connected' | 'blocked'
+  /** Says what to do about a blocked call. */
+  readonly problem?: string
+}
 
 interface Signal {
   readonly description?: RTCSessionDescriptionInit
@@ -40,6 +54,8 @@ export class Call {
   #pc: RTCPeerConnection | undefined
   #isOffering = false
   #isOver = false
+  /** Undefined while the call is connected. */
+  #connectingSinceMs: number | undefined = performance.now()
   /** Signals are handled one after another. */
   #work: Promise<void>
 
@@ -59,11 +75,22 @@ export class Call {
     pc.onnegotiationneeded = () => void this.#offer(pc)
     pc.onicecandidate = ({ candidate }) => candidate && this.#signal({ candidate: candidate.toJSON() })
     pc.onconnectionstatechange = () => {
-      if (pc.connectionState === 'failed') this.reconnect()
+      if (pc.connectionState === 'connected') this.#connectingSinceMs = undefined
+      else this.#connectingSinceMs ??= performance.now()
+      if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') this.reconnect()
     }
     pc.ontrack = ({ streams }) => {
       for (const stream of streams) this.#received(stream)
     }
+  }
+
+  get status(): CallStatus {
+    const tab = { peer: this.#tab.id, connectionId: this.#tab.connectionId }
+    if (this.#connectingSinceMs === undefined) return { ...tab, state: 'connected' }
+    if (performance.now() - this.#connectingSinceMs < CONNECT_MS_MAX) return { ...tab, state: 'connecting' }
+    const urls = this.#pc?.getConfiguration().iceServers?.flatMap(({ urls }) => urls) ?? []
+    const hasTurn = urls.some((url) => url.startsWith('turn'))
+    return { ...tab, state: 'blocked', problem: hasTurn ? TURN_FAILS : NEEDS_TURN }
   }
 
   /** True if the tab is in none of the rooms where we shared something with each other. */
@@ -127,8 +154,8 @@ export class Call {
       if (isCrossing && !this.#isPolite) return
       this.#rooms = { ...rooms }
       for (const room of Object.values(this.#rooms)) this.#allRooms.add(room)
-      await pc.setRemoteDescription(description)
-      if (!isOffer) return
+      if (!isOffer) return pc.setRemoteDescription(description)
+      await pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(description.sdp ?? '', pc) })
       await pc.setLocalDescription()
       this.#describe(pc)
     })
@@ -165,6 +192,8 @@ export class Call {
   /** Looks for a new path, because the network changed or the path is lost. */
   reconnect(): void {
     this.#do(async (pc) => {
+      // A working path stays. After a restart of one, Firefox ESR 153 sometimes received nothing more from Chromium (2026-12-25).
+      if (pc.connectionState === 'connected') return
       pc.setConfiguration(await this.#host.links.rtcConfiguration())
       pc.restartIce()
     })

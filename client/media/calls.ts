@@ -27,6 +27,7 @@ export class Calls {
     this.#stopWatching = watchNetwork(() => {
       for (const call of this.#calls.values()) call.reconnect()
     })
+    host.showStatus(() => [...this.#calls.values()].map(({ status }) => status))
     // Signals that we sent while the link was interrupted are lost.
     host.onPeer(({ connectionId }, isConnected) => {
       if (isConnected) this.#calls.get(connectionId)?.linkReturned()

@@ -2,7 +2,15 @@
 
 import type { Waypost } from '../core/api/types.ts'
 import { hostOf } from '../core/features/feature-hosts.ts'
+import type { CallStatus } from './call.ts'
 import type { Calls } from './calls.ts'
+
+declare module '../core/types.ts' {
+  interface FeatureStatus {
+    /** Undefined before the first call. */
+    readonly media?: readonly CallStatus[]
+  }
+}
 
 /** Does nothing where there is no WebRTC. The rest loads with the first stream, ours or a peer's. */
 export function openMedia(waypost: Waypost): void {
@@ -18,6 +26,11 @@ export function openMedia(waypost: Waypost): void {
     share: async (room, stream, to) => (await open()).share(room, stream, to),
     membersChanged: () => calls?.membersChanged(),
   })
-  host.onMessage((from, bytes) => void open().then((opened) => opened.receive(from, bytes)))
+  // Imports of one module resolve in any order, but an offer must come before its candidates.
+  let received = Promise.resolve()
+  host.onMessage((from, bytes) => {
+    const receive = async () => (await open()).receive(from, bytes)
+    received = received.then(receive, receive)
+  })
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })
 }

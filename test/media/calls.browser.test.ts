@@ -2,7 +2,7 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import type { Room } from '../../client/index.ts'
+import type { Room, Waypost } from '../../client/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -17,7 +17,7 @@ interface Received {
 
 declare global {
   /** In these pages. */
-  var call: { room: Room; received: Received[]; end: () => void }
+  var call: { waypost: Waypost; room: Room; received: Received[]; end: () => void }
 }
 
 let edge: LocalEdge
@@ -32,11 +32,12 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-async function join(name: string, room: string): Promise<Page> {
+async function join(name: string, room: string, relayOnly = false): Promise<Page> {
   const page = await browser.page()
   await page.evaluate(
-    async ([url, name, roomName]) => {
-      const room = await (await sdk.connect(url)).join(roomName, { presence: { name } })
+    async ([url, name, roomName, relayOnly]) => {
+      const waypost = await sdk.connect(url, { relayOnly })
+      const room = await waypost.join(roomName, { presence: { name } })
       const received: Received[] = []
       const audio = new AudioContext()
       room.on('media', async (stream, { from, ended }) => {
@@ -55,9 +56,9 @@ async function join(name: string, room: string): Promise<Page> {
         await ended
         entry.hasEnded = true
       })
-      globalThis.call = { room, received, end: () => {} }
+      globalThis.call = { waypost, room, received, end: () => {} }
     },
-    [edge.url, name, room] as const,
+    [edge.url, name, room, relayOnly] as const,
   )
   return page
 }
@@ -91,6 +92,8 @@ async function flows(page: Page): Promise<void> {
 
 const sees = (page: Page, names: readonly string[]) =>
   expect.poll(async () => [...(await receivedBy(page))].sort()).toEqual(names)
+
+const reportOf = (page: Page) => page.evaluate(() => globalThis.call.waypost.status().report)
 
 describe('a call', () => {
   it('carries sound and pictures both ways, also after the network changed, until it ends', async () => {
@@ -128,5 +131,20 @@ describe('a call', () => {
     await sees(bob, ['Ada'])
     await flows(bob)
     expect(await receivedBy(eve)).toEqual([])
+    await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ state: 'connected' }] })
+  })
+
+  it('call: the status asks for a TURN server after ten seconds without a path', async () => {
+    const room = newRoom()
+    const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
+    await share(ada)
+    await sees(bob, ['Ada'])
+    await bob.evaluate(() => {
+      const now = performance.now.bind(performance)
+      performance.now = () => now() + 10_000
+    })
+    expect(await reportOf(bob)).toMatchObject({
+      media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
+    })
   })
 })

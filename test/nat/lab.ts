@@ -92,6 +92,8 @@ export class Lab {
         '--disable-background-networking',
         '--disable-component-update',
         '--disable-sync',
+        '--use-fake-device-for-media-stream',
+        '--autoplay-policy=no-user-gesture-required',
         `--unsafely-treat-insecure-origin-as-secure=${PAGES},${EDGE}`,
       ],
     })

@@ -10,7 +10,7 @@ import { LAB_TURN, throughTurn, UNREACHABLE } from './turn.ts'
 type Work = (lab: Lab, print: (line: string) => void) => Promise<string[]>
 
 /** `nats`: clients and the kind of NAT each of them is behind. */
-const behind = (
+export const behind = (
   nats: readonly string[],
   work: Work,
   vars: Readonly<Record<string, string>> = {},

@@ -8,6 +8,7 @@ import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { CHANNEL_HIGH_BYTES, CHANNEL_LOW_BYTES } from '../../../protocol/core/negotiation/limits.ts'
 import type { NegotiationInput } from '../../../protocol/core/negotiation/types.ts'
 import { bothEnds, type Path } from '../link/path.ts'
+import { withCurrentRole } from './dtls-role.ts'
 import type { IceServers } from './ice-servers.ts'
 
 /** Made alike on both sides, so that no channel needs announcing. Numbers are part of the protocol. */
@@ -88,7 +89,7 @@ export class WebRtcPath implements Path {
   acceptOffer(round: number, sdp: string): void {
     this.#do(async () => {
       await this.#prepare()
-      await this.#pc.setRemoteDescription({ type: 'offer', sdp })
+      await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
       this.#described('answer', round)
     })

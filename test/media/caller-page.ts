@@ -1,0 +1,63 @@
+// One member of a call, as it runs in a page of the long runs. The browser's own statistics say what arrives.
+
+import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
+import type { CallStatus } from '../../client/media/call.ts'
+
+const connections: RTCPeerConnection[] = []
+const messages: string[] = []
+let waypost: Waypost
+let room: Room
+
+globalThis.RTCPeerConnection = class extends RTCPeerConnection {
+  constructor(configuration?: RTCConfiguration) {
+    super(configuration)
+    connections.push(this)
+  }
+}
+
+const open = () => connections.filter(({ signalingState }) => signalingState !== 'closed')
+const withMedia = () => open().filter((connection) => connection.getReceivers().length > 0)
+
+async function statsOf(connection: RTCPeerConnection) {
+  const all = [...(await connection.getStats()).values()]
+  const inbound = (kind: string) => all.find((entry) => entry.type === 'inbound-rtp' && entry.kind === kind)
+  const [video, audio] = [inbound('video'), inbound('audio')]
+  return {
+    atMs: performance.now(),
+    pictures: Number(video?.framesDecoded ?? 0),
+    width: Number(video?.frameWidth ?? 0),
+    bytes: Number(video?.bytesReceived ?? 0),
+    soundPackets: Number(audio?.packetsReceived ?? 0),
+    soundEnergy: Number(audio?.totalAudioEnergy ?? 0),
+  }
+}
+
+export const actions = {
+  async join(edge: string, name: string, options: ConnectOptions = {}) {
+    waypost = await sdk.connect(edge, options)
+    room = await waypost.join(name)
+    room.channel('chat').on('message', (text, { via }) => void messages.push(`${text} by ${via}`))
+    room.on('media', async (stream, { ended }) => {
+      const video = document.createElement('video')
+      document.body.append(Object.assign(video, { srcObject: stream, autoplay: true, width: 80 }))
+      await ended
+      video.remove()
+    })
+  },
+  async share() {
+    room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
+  },
+  reportNetworkChange: () => window.dispatchEvent(new Event('online')),
+  /** The peer's ICE user name in our first call. An ICE restart changes it. */
+  iceUser: () => withMedia()[0]?.currentRemoteDescription?.sdp.match(/a=ice-ufrag:\S+/)?.[0],
+  leave: () => waypost.close(),
+  send: (text: string) => room.channel('chat').send(text),
+  takeMessages: () => messages.splice(0),
+  vias: () => room.peers.map(({ via }) => via),
+  calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],
+  /** Totals for each call. */
+  received: () => Promise.all(withMedia().map(statsOf)),
+  /** For each connection, the algorithm of each fingerprint line in our description. */
+  fingerprints: () =>
+    open().map(({ localDescription }) => localDescription?.sdp.match(/(?<=a=fingerprint:)\S+/g)),
+}

@@ -1,0 +1,81 @@
+// Drives caller-page.ts in any browser, and measures the sound and pictures that arrive there.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { pageScript } from '../support/page-script.ts'
+import type { actions } from './caller-page.ts'
+
+type Actions = typeof actions
+
+export type Caller = <Name extends keyof Actions>(
+  name: Name,
+  ...args: Parameters<Actions[Name]>
+) => Promise<Awaited<ReturnType<Actions[Name]>>>
+
+/** A page that has the SDK in `sdk`. */
+export interface ScriptedPage {
+  evaluate(script: string): Promise<unknown>
+}
+
+export async function callerIn(page: ScriptedPage): Promise<Caller> {
+  const script = await pageScript('caller', `export { actions } from './test/media/caller-page.ts'`)
+  await page.evaluate(`${script};0`)
+  return ((name, ...args) => page.evaluate(`caller.actions.${name}(...${JSON.stringify(args)})`)) as Caller
+}
+
+export async function eventually(what: string, isTrue: () => Promise<boolean>): Promise<void> {
+  const untilMs = performance.now() + 45_000
+  while (!(await isTrue())) {
+    if (performance.now() > untilMs) throw new Error(`timeout while waiting for ${what}`)
+    await sleep(200)
+  }
+}
+
+/** Waits for ten more pictures and half a second of sound from each sender. Silence does not count. */
+export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
+  await eventually('the calls', async () => (await caller('received')).length === senders)
+  const before = await caller('received')
+  for (const [total, more] of [
+    ['pictures', 10],
+    ['soundPackets', 25],
+    ['soundEnergy', 0.0001],
+  ] as const) {
+    await eventually(total, async () => {
+      const now = await caller('received')
+      // Firefox counts from zero after each offer.
+      for (const [i, call] of before.entries())
+        call[total] = Math.min(call[total], now[i]?.[total] ?? call[total])
+      return before.every((call, i) => (now[i]?.[total] ?? 0) >= call[total] + more)
+    })
+  }
+}
+
+/** Measures the video of each call for four seconds. */
+export async function videoAt(caller: Caller) {
+  const before = await caller('received')
+  await sleep(4_000)
+  return (await caller('received')).map((now, i) => {
+    const perMs = (total: 'pictures' | 'bytes') =>
+      (now[total] - (before[i]?.[total] ?? 0)) / (now.atMs - (before[i]?.atMs ?? 0))
+    return {
+      width: now.width,
+      perSecond: Math.round(perMs('pictures') * 1_000),
+      kbits: Math.round(perMs('bytes') * 8),
+    }
+  })
+}
+
+/** Sends a message each way. Both must arrive by `via`. */
+export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]): Promise<void> {
+  for (const caller of pair)
+    await eventually(`a link by ${via}`, async () => (await caller('vias')).join() === via)
+  for (const caller of pair) await caller('send', 'hello')
+  for (const caller of pair)
+    await eventually(`a message by ${via}`, async () =>
+      (await caller('takeMessages')).includes(`hello by ${via}`),
+    )
+}
+
+export const asksForTurn = (caller: Caller) =>
+  eventually('a status that asks for TURN', async () =>
+    /Set up a TURN server/.test((await caller('calls'))[0]?.problem ?? ''),
+  )

@@ -1,0 +1,107 @@
+// Calls behind NATs, in Firefox, and in growing groups. docs/guides/calls.md has the results.
+
+import { execFileSync } from 'node:child_process'
+import { availableParallelism, loadavg } from 'node:os'
+import { behind } from '../nat/long-runs.ts'
+import { LAB_TURN } from '../nat/turn.ts'
+import { TestBrowser } from '../support/browser.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import type { LongRun, LongRuns } from '../support/long-run.ts'
+import { asksForTurn, type Caller, callerIn, chatsBy, flowsTo, videoAt } from './caller.ts'
+import { FIREFOX, firefoxPage } from './firefox.ts'
+import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
+
+/** Fewer pictures a second look jerky. The fake camera makes 20. */
+const FLUENT_PER_SECOND = 15
+
+/** The returned stack closes both. */
+async function start() {
+  const stack = new AsyncDisposableStack()
+  const edge = stack.adopt(await LocalEdge.start(), (edge) => edge.stop())
+  const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (browser) => browser.close())
+  return { stack, edge, browser }
+}
+
+/** A network event must not restart a call that works. */
+async function keepsFlowing(pair: readonly Caller[]): Promise<void> {
+  const flows = () => Promise.all(pair.map((caller) => flowsTo(caller)))
+  await flows()
+  for (const caller of pair) {
+    const before = await caller('iceUser')
+    await caller('reportNetworkChange')
+    await flows()
+    if ((await caller('iceUser')) !== before) throw new Error('a working call restarted ICE')
+  }
+  await chatsBy('direct', pair)
+}
+
+const firefox: LongRun = {
+  async run(_size, { print }) {
+    print(execFileSync(FIREFOX, ['--version'], { encoding: 'utf8' }).trim())
+    const { stack, edge, browser } = await start()
+    const newFirefox = async () => stack.adopt(await firefoxPage(browser.url), (page) => page.close())
+    try {
+      const ada = await callerIn(await newFirefox())
+      for (const other of ['Chromium', 'Firefox']) {
+        const pair = [ada, await callerIn(await (other === 'Firefox' ? newFirefox() : browser.page()))]
+        for (const via of ['direct', 'relay'] as const) {
+          const relayOnly = via === 'relay'
+          for (const caller of pair) await caller('join', edge.url, `${other}-${via}`, { relayOnly })
+          await chatsBy(via, pair)
+          print(`Firefox with ${other}, ${via}: chat works`)
+          await Promise.all(pair.map((caller) => caller('share')))
+          await (relayOnly ? Promise.all(pair.map(asksForTurn)) : keepsFlowing(pair))
+          print(
+            relayOnly
+              ? '  the call asks for TURN'
+              : '  sound and pictures flow both ways, also after network events',
+          )
+          print(`  Firefox's fingerprint lines: ${JSON.stringify(await ada('fingerprints'))}`)
+          for (const caller of pair) await caller('leave')
+        }
+        await browser.closePages()
+      }
+      return { faults: [], counts: {} }
+    } finally {
+      await stack.disposeAsync()
+    }
+  },
+}
+
+/** Adds people until a picture is jerky. One machine does the work of all of them. */
+const people: LongRun = {
+  size: 6,
+  async run(size, { print }) {
+    const { stack, edge, browser } = await start()
+    const counts = { cores: availableParallelism(), 'load before': loadavg()[0], 'fluent people': 0 }
+    const callers: Caller[] = []
+    try {
+      while (callers.length < size) {
+        const caller = await callerIn(await browser.page())
+        await caller('join', edge.url, 'call')
+        await caller('share')
+        if (callers.push(caller) === 1) continue
+        await Promise.all(callers.map((each) => flowsTo(each, callers.length - 1)))
+        const videos = (await Promise.all(callers.map(videoAt))).flat()
+        const range = (field: keyof (typeof videos)[number]) =>
+          [Math.min, Math.max].map((pick) => pick(...videos.map((video) => video[field]))).join('–')
+        print(
+          `${callers.length} people: ${range('perSecond')} pictures/s, ${range('width')} px wide, ${range('kbits')} kbit/s, load ${loadavg()[0]}`,
+        )
+        if (videos.some(({ perSecond }) => perSecond < FLUENT_PER_SECOND)) break
+        counts['fluent people'] = callers.length
+      }
+      return { faults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [], counts }
+    } finally {
+      await stack.disposeAsync()
+    }
+  },
+}
+
+export const runs: LongRuns = {
+  nat: behind(['ada=symmetric', 'bob=full-cone'], callWithoutTurn),
+  turn: behind(['ada=symmetric', 'bob=port-restricted'], callWithTurn, LAB_TURN),
+  line: behind(['ada=full-cone', 'bob=full-cone', 'eve=full-cone'], callOnSlowLine),
+  firefox,
+  people,
+}
