@@ -79,6 +79,10 @@ function missingSecrets(project: Project, config: readonly string[]): Record<str
   if (status !== 0 && !isFirstDeploy)
     throw new CommandError(`Cloudflare does not say which secrets are set.\n${stderr}`, 'Try again later.')
   const known = isFirstDeploy ? [] : (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
+  if (!known.includes('TOKEN_SECRET'))
+    process.stdout.write(
+      'Without the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms.\n',
+    )
   return Object.fromEntries(
     SECRETS.filter((name) => !known.includes(name)).map((name) => [name, newSecret()]),
   )

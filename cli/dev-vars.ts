@@ -18,11 +18,11 @@ const DEFAULTS: Readonly<Record<string, () => string>> = {
   REPORT_EVERY_MS: () => '5000',
 }
 
-/** Adds missing settings and changes no others. Returns whether any were missing. */
-export function keepDevVars(folder: string): boolean {
+/** Adds missing settings and changes no others. `secrets` names further ones to make. Returns whether any were missing. */
+export function keepDevVars(folder: string, secrets: readonly string[] = []): boolean {
   const path = join(folder, DEV_VARS)
   const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
-  const missing = Object.entries(DEFAULTS).filter(
+  const missing = [...Object.entries(DEFAULTS), ...secrets.map((name) => [name, newSecret] as const)].filter(
     ([name]) => !new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text),
   )
   if (missing.length === 0) return false

@@ -5,6 +5,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync
 import { delimiter, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CommandError } from './command-error.ts'
+import { keepDevVars } from './dev-vars.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
 import { edgeConfig } from './local-edge.ts'
 import type { Project } from './project.ts'
@@ -43,6 +44,7 @@ export function init(project: Project, example: string): void {
   cpSync(source, folder, { recursive: true })
   writePackageJson(folder, existsSync(join(source, 'main.jsx')))
   if (existsSync(join(source, 'worker.js')) && !project.hasWorker) writeWorkerConfig(project)
+  if (example === 'protected-room') keepDevVars(folder, ['TOKEN_SECRET'])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
   process.stdout.write('Installing the tools …\n')

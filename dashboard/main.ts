@@ -1,5 +1,6 @@
 // The dashboard's frame: the tabs, the one page that is shown, and whether this edge answers.
 
+import { showAccess } from './access-notice.ts'
 import { announce, find, make, setPill, setText } from './dom.ts'
 import { type Health, watchHealth } from './edge/health.ts'
 import { milliseconds } from './format.ts'
@@ -105,4 +106,5 @@ setText(find(document, '#host', HTMLElement), location.host)
 find(document, '#load-again', HTMLButtonElement).addEventListener('click', () => void go())
 window.addEventListener('hashchange', () => void go())
 watchHealth(showHealth)
+void showAccess(find(document, 'main', HTMLElement))
 void go()

@@ -143,13 +143,24 @@ ${classes.map((name) => `export declare class ${name} { private constructor() }`
 const declarations = (classes: readonly string[]) => `// The edge as part of your own Worker.
 export { ${classes.join(', ')} } from './objects.js'
 
-export interface EdgeOptions {
+import type { Access, AccessQuestion } from '../protocol/core/access/access.js'
+
+export type { Access }
+
+export interface Ask extends AccessQuestion {
+  /** For its headers and cookies. Do not read its body. */
+  readonly request: Request
+}
+
+export interface EdgeOptions<Env = unknown> {
   /** Where the edge is mounted. Default: '/edge'. */
   readonly path?: string
+  /** Decides who may enter. The edge asks for each request, and twice a minute for each socket. */
+  authorize?(ask: Ask, env: Env): Access | false | Promise<Access | false>
 }
 
 /** Handles the requests of clients, and serves the dashboard. Mount it at \`path\`. */
-export declare function edge<Env = unknown>(options?: EdgeOptions): {
+export declare function edge<Env = unknown>(options?: EdgeOptions<Env>): {
   fetch(request: Request, env: Env, context: { waitUntil(promise: Promise<unknown>): void }): Promise<Response>
 }
 `

@@ -20,7 +20,7 @@ const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
  * Code that most pages need soon after their first message, such as direct connections. It is one file. Many small files would need more
  * requests, and the first file would have to name them all.
  */
-const LATER = /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|blake3|hidden-page))/
+const LATER = /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|tokens|blake3|hidden-page))/
 
 export interface ClientBundleOptions {
   /** Sources by the names of their files. */

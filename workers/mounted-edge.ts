@@ -1,10 +1,14 @@
 // The edge as part of an application's own Worker (`waypost/edge`): below a path, with its dashboard.
 
-import worker from './index.ts'
+import { createEdge } from './core/edge.ts'
+import type { Authorize } from './core/feature.ts'
+import { withCore } from './core/index.ts'
+import * as features from './features.ts'
 
 export interface EdgeOptions {
   /** The path of the edge. Requests for other paths are handled as if the edge were at the root. Default: '/edge'. */
   readonly path?: string
+  readonly authorize?: Authorize
 }
 
 /** The built dashboard. Each file is base64 of gzip. */
@@ -26,7 +30,11 @@ const TYPES: Readonly<Record<string, string>> = {
 
 /** Returns `edge()`. It loads the dashboard at the first request for one of its files. */
 export function edgeWith(loadDashboard: () => Promise<DashboardFiles>) {
-  return ({ path = '/edge' }: EdgeOptions = {}): Mounted => {
+  return ({ path = '/edge', authorize, ...others }: EdgeOptions = {}): Mounted => {
+    // A misspelt `authorize` must not leave the edge open.
+    const [unknown] = Object.keys(others)
+    if (unknown !== undefined) throw new TypeError(`edge: unknown option '${unknown}'; use path or authorize`)
+    const worker = createEdge(withCore(features), authorize)
     const base = path.replace(/\/+$/, '')
     return {
       async fetch(request, env, context) {

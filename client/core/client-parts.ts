@@ -5,6 +5,7 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import { openSuite } from './crypto-suite.ts'
 import { Edges } from './edge/edges.ts'
+import type { Tokens } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity } from './identity/identity.ts'
 import type { IdentityChoice } from './types.ts'
 
@@ -17,6 +18,7 @@ export interface ClientOptions {
   /** The application's own. They replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
+  readonly tokens?: Tokens | undefined
 }
 
 export interface ClientParts extends OpenIdentity, ClientOptions {
@@ -36,8 +38,6 @@ export async function openParts(
   const opened = isKept
     ? await (await import('./identity/identity-manager.ts')).openKept(choice)
     : await newIdentity(suite)
-  const { network, traceparent } = options
-  const { identity, storage, passes } = opened
-  const edges = new Edges(urls, { network, traceparent, identity, suite, storage, passes, isKept })
-  return { ...options, suite, ...opened, edges, isKept }
+  const client = { ...options, ...opened, suite, isKept }
+  return { ...client, edges: new Edges(urls, client) }
 }

@@ -8,7 +8,8 @@ import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/devic
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import type { EdgeAccess, EdgeRequest } from '../core/edge/edge-access.ts'
+import type { EdgeAccess } from '../core/edge/edge-access.ts'
+import type { EdgeRequest } from '../core/edge/edge-fetch.ts'
 import type { PeerId } from '../core/types.ts'
 import { type DeviceAddress, splitAddress } from './address.ts'
 

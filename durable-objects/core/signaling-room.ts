@@ -1,6 +1,7 @@
 // The Durable Object of a signaling room. It gives the room machine (protocol/core/room/machine.ts)
-// its sockets. All state is in the sockets' attachments.
+// its sockets. All state is in the sockets' attachments, except the leases of a closed edge.
 
+import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
 import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/drops.ts'
@@ -11,15 +12,17 @@ import { type RoomEffect, type RoomInput, RoomMachine } from '../../protocol/cor
 import type { Member } from '../../protocol/core/room/member.ts'
 import { GRANT_HEADER, JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { encode, tryDecode } from '../../protocol/core/wire/codec.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { Admissions } from './admissions.ts'
-import { Connections, regionTags } from './connections.ts'
+import { Alarm } from './alarm.ts'
+import { type Connection, Connections, regionTags } from './connections.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
 import type { Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
+import { type LeaseSettings, Leases } from './leases.ts'
 import { PassRenewal } from './pass-renewal.ts'
 import {
   addressTags,
@@ -36,9 +39,10 @@ interface Joining {
   readonly tags: readonly string[]
   /** Sent to the peer with the welcome, if the Worker has just made it. */
   readonly newPass: string | null
+  readonly lease: Lease | undefined
 }
 
-interface Settings extends RoomSettings, PassSecrets, ProtectionSettings, TraceSettings {}
+interface Settings extends RoomSettings, PassSecrets, ProtectionSettings, TraceSettings, LeaseSettings {}
 
 const RULES = [...Object.keys(ROOM_SETTINGS), 'RATE_CONNECTIONS'] as (keyof Settings)[]
 const rulesOf = memoized(RULES, (env: Settings) => ({
@@ -52,6 +56,8 @@ export class SignalingRoom extends EdgeObject<Settings> {
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
   readonly #renewal: PassRenewal
+  readonly #alarm: Alarm
+  readonly #leases: Leases
   readonly #admissions: Admissions
   /** By feature. */
   readonly #observers = new Map<string, RoomObserver>()
@@ -67,6 +73,8 @@ export class SignalingRoom extends EdgeObject<Settings> {
       this.#receive({ kind: 'slowReader', member: connection.member }),
     )
     this.#renewal = new PassRenewal(env)
+    this.#alarm = new Alarm(ctx, false)
+    this.#leases = new Leases(ctx, env, this.#alarm)
     const connections = this.#connections
     const room = {
       ctx,
@@ -100,12 +108,13 @@ export class SignalingRoom extends EdgeObject<Settings> {
     }
     const from = addressTags(request.headers)
     const newPass = request.headers.get(NEW_PASS_HEADER)
+    const lease = parseLease(request.headers.get(LEASE_HEADER))
     const enter = (refused: Refusal | undefined) => {
       const refusal =
         refused ?? (isAtConnectionLimit(this.ctx, from, this.#connectionsMax) ? CROWDED : undefined)
       if (refusal === undefined) {
         const tags = [...from, ...regionTags(request.headers)]
-        this.#receive({ kind: 'join', join, grant }, { socket: server, tags, newPass })
+        this.#receive({ kind: 'join', join, grant }, { socket: server, tags, newPass, lease })
       } else {
         this.#observe([{ kind: 'refuseJoin', code: refusal.code }], Date.now())
         refuseSocket(server, refusal.code, refusal.retryAfterMs)
@@ -120,6 +129,44 @@ export class SignalingRoom extends EdgeObject<Settings> {
   close(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
     for (const member of this.#connections.ofPeer(peer))
       this.#receive({ kind: 'close', member, code, retryAfterMs })
+  }
+
+  /** Called by the Worker, after it has checked a member's access again. */
+  renewLease(id: string, lease: Lease): void {
+    const connection = this.#leases.renew(id, lease) ? this.#byLease().get(id) : undefined
+    if (connection === undefined) return
+    this.#batcher.begin(Date.now())
+    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
+    this.#batcher.end()
+  }
+
+  override alarm(): void {
+    this.#alarm.rang()
+    const connections = this.#byLease()
+    this.#leases.check((id) => {
+      const { socket, member } = connections.get(id) ?? {}
+      if (socket === undefined || member === undefined) return undefined
+      return {
+        socket,
+        close: () => this.#receive({ kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 }),
+      }
+    })
+  }
+
+  #byLease(): ReadonlyMap<string, Connection> {
+    return new Map(
+      [...this.#connections.every().values()].map((each) => [toBase64url(each.member.session), each]),
+    )
+  }
+
+  /** Members learn a newcomer's access before its join. The newcomer learns theirs before the roster. */
+  #grantLease(newcomer: Connection, lease: Lease): void {
+    this.#leases.grant(toBase64url(newcomer.member.session), lease)
+    this.#batcher.sendAll(newcomer, accessFrame(newcomer.member, lease), false)
+    for (const [id, { member }] of this.#byLease()) {
+      const known = this.#leases.get(id)
+      if (known !== undefined) this.#batcher.send(newcomer, accessFrame(member, known))
+    }
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -237,6 +284,8 @@ export class SignalingRoom extends EdgeObject<Settings> {
         const connection = this.#connections.connectionOf(effect.member)
         if (connection !== undefined && joining.newPass !== null)
           this.#batcher.send(connection, encode({ kind: 'pass', pass: joining.newPass }))
+        if (connection !== undefined && joining.lease !== undefined)
+          this.#grantLease(connection, joining.lease)
         return
       }
       case 'refuseJoin':
@@ -261,6 +310,10 @@ export class SignalingRoom extends EdgeObject<Settings> {
 }
 
 const CROWDED: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
+
+function accessFrame({ session }: Member, { denied, user }: Lease): Uint8Array {
+  return encode({ kind: 'access', session, denied, user })
+}
 
 function joinOf(request: Request): JoinFrame | undefined {
   const bytes = fromBase64url(request.headers.get(JOIN_HEADER) ?? '')

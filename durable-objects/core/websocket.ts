@@ -70,7 +70,7 @@ export function answerClose(socket: WebSocket, code: number, reason: string): vo
 }
 
 /** Returns false if the socket is closing. Its close event follows. */
-export function sendTo(socket: WebSocket, message: Uint8Array): boolean {
+export function sendTo(socket: WebSocket, message: Uint8Array | string): boolean {
   try {
     socket.send(message)
     return true

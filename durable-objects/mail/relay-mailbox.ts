@@ -1,6 +1,7 @@
 // The Durable Object of a mailbox. It gives the mailbox machine (protocol/mail/mailbox/machine.ts) its storage, sockets and alarm, and
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
+import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
 import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -32,6 +33,7 @@ import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from '../core/edge-object.ts'
 import type { Refusal } from '../core/feature.ts'
+import { type LeaseSettings, Leases } from '../core/leases.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
 import {
   addressTags,
@@ -51,7 +53,7 @@ import { type RegistryNamespace, RegistryNotifier } from './registry-notifier.ts
 import { SocketHandler } from './socket-handler.ts'
 import { SqliteEnvelopeStore, SqliteOwnerStore, Tables } from './sqlite-store.ts'
 
-interface Settings extends MailboxSettings, PassSecrets, ProtectionSettings, TraceSettings {
+interface Settings extends MailboxSettings, PassSecrets, ProtectionSettings, TraceSettings, LeaseSettings {
   readonly MAILBOXES: MailboxNamespace
   /** Absent in deployments without network statistics. */
   readonly REGISTRIES?: RegistryNamespace
@@ -69,6 +71,7 @@ export class RelayMailbox extends EdgeObject<Settings> {
   readonly #letters: SqliteEnvelopeStore
   readonly #owner: SqliteOwnerStore
   readonly #alarm: Alarm
+  readonly #leases: Leases
   readonly #connections: MailboxConnections
   readonly #socketHandler: SocketHandler
   readonly #putQueue: PutQueue
@@ -90,6 +93,7 @@ export class RelayMailbox extends EdgeObject<Settings> {
     this.#letters = new SqliteEnvelopeStore(tables)
     this.#owner = new SqliteOwnerStore(tables)
     this.#alarm = new Alarm(ctx, tables.exist)
+    this.#leases = new Leases(ctx, env, this.#alarm)
     this.#connections = new MailboxConnections(ctx)
     this.#prekeys = new PrekeyDispenser(this.#owner)
     this.#renewal = new PassRenewal(env)
@@ -178,8 +182,16 @@ export class RelayMailbox extends EdgeObject<Settings> {
     if (caller !== undefined) this.#leave(caller)
   }
 
+  renewLease(id: string, lease: Lease): void {
+    this.#leases.renew(id, lease)
+  }
+
   override alarm(): void {
     this.#alarm.rang()
+    const owner = this.#connections.owner()
+    this.#leases.check(
+      () => owner && { socket: owner.socket, close: () => this.#leave(owner, 'lease-ended') },
+    )
     this.#receive({ kind: 'wake' })
   }
 
@@ -297,6 +309,7 @@ export class RelayMailbox extends EdgeObject<Settings> {
     const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
     if (hello === undefined || grant?.length !== GRANT_BYTES) return 'bad-request'
     this.#acceptOwner(socket, hello, newCaller(audience, grant))
+    this.#leases.grant('owner', parseLease(headers.get(LEASE_HEADER)))
     return undefined
   }
 

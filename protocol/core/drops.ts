@@ -12,6 +12,7 @@ export type DropReason =
   | 'stale' // of an attempt or epoch that is over
   | 'over-window' // more than the sender was allowed to send
   | 'unknown-peer' // the sender is not in the roster
+  | 'not-allowed' // the sender lacks the right to send this
   | 'stranger' // to the application, from a peer that only a feature is connected to
 
   // A handshake's (protocol/core/crypto/handshake/drops.ts says more of each)

@@ -9,7 +9,7 @@ export const HINTS = {
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Is the edge running? Start one with `npx waypost dev`.',
-  'not-allowed': 'The message says who refused and why.',
+  'not-allowed': 'Ask the operator of the edge for access.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
   'too-large': 'Send less at once, or use `sendFile` or `open`.',

@@ -89,6 +89,24 @@ it(
   TIMEOUT_MS,
 )
 
+it(
+  'waypost init --example protected-room: team members enter, and another user is refused',
+  async () => {
+    init('--example', 'protected-room')
+    await withApp(async (url) => {
+      const [ada, other] = [await browser.newPage(), await browser.newPage()]
+      await Promise.all([ada.goto(`${url}?user=ada`), other.goto(`${url}?user=bob`)])
+      await ada.getByText('You are in, with bob.').waitFor()
+      await other.goto(`${url}?user=eve`)
+      await other.getByText('Refused: the user may not join this room').waitFor()
+      await other.goto(`${url}edge/`)
+      await other.getByText('This edge is closed').waitFor()
+      await Promise.all([ada.close(), other.close()])
+    })
+  },
+  TIMEOUT_MS,
+)
+
 async function withApp(use: (url: string) => Promise<void>): Promise<void> {
   const dev = spawn('npx', ['waypost', 'dev'], { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const ended = new Promise((resolve) => dev.once('exit', resolve))

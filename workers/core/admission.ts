@@ -2,6 +2,7 @@
 //
 // A pass travels in a header, never in an address, because addresses end up in logs and histories.
 
+import type { Right } from '../../protocol/core/access/access.ts'
 import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
@@ -18,6 +19,7 @@ import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/roo
 import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
+import { checkAccess, splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'
 import { admitPeer, type EdgeContext } from './feature.ts'
 import { counters } from './metrics/counters.ts'
@@ -29,8 +31,8 @@ export interface Refused {
   readonly admitted: false
   readonly code: RefusalCode
   readonly retryAfterMs?: number
-  /** The client's next request for a pass must answer it. */
-  readonly challenge?: string
+  /** A challenge for the client's next request for a pass, or the reason for `not-allowed`. */
+  readonly detail?: string
 }
 
 export type Admission =
@@ -104,8 +106,7 @@ export async function admitToRoom(c: EdgeContext, room: string): Promise<Admissi
   if (!offersWaypost(offered)) return refused('version-mismatch')
   const offeredFrame = offeredJoin(offered)
   if (offeredFrame === undefined) return refused('bad-request')
-  const shown = offeredPass(offered)
-  if (shown === undefined) return refused('pass-malformed')
+  const { pass: shown } = splitCredentials(offeredPass(offered) ?? '')
   const { hash, ring } = await passCheck(c.env)
   const { peer, session: secret } = offeredFrame
   const join = { ...offeredFrame, session: await sessionOf(hash, peer, secret) }
@@ -120,19 +121,28 @@ export async function admitToRoom(c: EdgeContext, room: string): Promise<Admissi
   const checked = await checkPass(hash, ring, pass, terms, Date.now())
   if (typeof checked === 'string') return refused(passCode(checked))
   if ((checked.capabilities & CAPABILITY.rooms) === 0) return refused('pass-foreign')
-  const refusal = await refusalOnSocket(c, join.peer)
+  const refusal = await refusalOnSocket(c, join.peer, 'join')
   if (refusal !== undefined) return refusal
   if (newPass !== undefined) counters.passes.add('')
   return { admitted: true, join, grant: checked.grant, newPass }
 }
 
-/** For a peer that showed its pass: returns why it may not open a socket now, or undefined if it may. */
-export async function refusalOnSocket(c: EdgeContext, peer: Uint8Array): Promise<Refused | undefined> {
+/** For a peer that showed its pass: returns why it may not open a socket now, or undefined if it may. Sets `lease`. */
+export async function refusalOnSocket(
+  c: EdgeContext,
+  peer: Uint8Array,
+  right: Right,
+): Promise<Refused | undefined> {
   const waitMs = peerWaitMs(c, peer)
   if (waitMs > 0) return refused('rate-limited', waitMs)
   const [, code, , options] = (await admitPeer(c, peer)) ?? []
-  if (code === undefined) return undefined
-  return refused(code in REFUSAL ? (code as RefusalCode) : 'forbidden', options?.retryAfterMs)
+  if (code !== undefined)
+    return refused(code in REFUSAL ? (code as RefusalCode) : 'forbidden', options?.retryAfterMs)
+  const { token } = splitCredentials(offeredPass(c.req.header('Sec-WebSocket-Protocol')) ?? '')
+  const lease = await checkAccess(c, peer, token, right)
+  if (typeof lease === 'string') return { ...refused('not-allowed'), detail: lease }
+  c.set('lease', lease)
+  return undefined
 }
 
 const PASS_REQUEST_LETTERS = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
@@ -146,7 +156,7 @@ async function firstPass(c: EdgeContext, shown: string, socket: Uint8Array): Pro
   const code = passCode(given)
   if (code !== 'pass-expired' && code !== 'pass-forged') return refused(code)
   const { challenge } = await passChallenge(c)
-  return { ...refused(code), challenge }
+  return { ...refused(code), detail: challenge }
 }
 
 function refused(code: RefusalCode, retryAfterMs = 0): Refused {
@@ -160,12 +170,14 @@ const PASS_ERRORS = {
   'pass-foreign': 'the pass is for another network or peer, or does not allow this',
 } as const
 
+const RIGHT_OF = { rooms: 'join', mail: 'mail', records: 'dht' } as const
+
 const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
 
 /** Returns the pass that a request shows in its Authorization header, or an error response. `subject`: the peer that it must belong to. */
 export async function requirePass(
   c: EdgeContext,
-  capability: number,
+  capability: keyof typeof CAPABILITY,
   subject?: Uint8Array,
 ): Promise<Pass | Response> {
   const [scheme, shown, ...more] = (c.req.header('Authorization') ?? '').split(' ')
@@ -173,9 +185,10 @@ export async function requirePass(
     return refuse(c, 401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER)
   const { hash, ring } = await passCheck(c.env)
   const terms = { network: c.get('network'), ...(subject && { subject }) }
-  const pass = await checkPass(hash, ring, shown, terms, Date.now())
+  const credentials = splitCredentials(shown)
+  const pass = await checkPass(hash, ring, credentials.pass, terms, Date.now())
   const code = typeof pass === 'string' ? passCode(pass) : 'pass-foreign'
-  if (typeof pass === 'string' || (pass.capabilities & capability) === 0)
+  if (typeof pass === 'string' || (pass.capabilities & CAPABILITY[capability]) === 0)
     return code === 'pass-foreign'
       ? refuse(c, 403, code, PASS_ERRORS[code])
       : refuse(c, 401, code, PASS_ERRORS[code], BEARER)
@@ -185,5 +198,9 @@ export async function requirePass(
       retryAfterMs,
     })
   const refusal = await admitPeer(c, pass.subject)
-  return refusal === undefined ? pass : refuse(c, ...refusal)
+  if (refusal !== undefined) return refuse(c, ...refusal)
+  const lease = await checkAccess(c, pass.subject, credentials.token, RIGHT_OF[capability])
+  if (typeof lease === 'string') return refuse(c, 403, 'not-allowed', lease)
+  c.set('lease', lease)
+  return pass
 }

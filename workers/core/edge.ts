@@ -3,15 +3,15 @@
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
-import { CAPABILITY } from '../../protocol/core/crypto/admission/pass.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/names.ts'
 import { isPeerId } from '../../protocol/core/peer-id.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
+import { accessMode } from './access/authorization.ts'
 import { refuseUnlessAdmin } from './admin-token.ts'
 import { requirePass } from './admission.ts'
-import type { Edge, EdgeContext, EdgeFeature, Env, Route } from './feature.ts'
+import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Route } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
 import { measure, shedLoad } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
@@ -27,7 +27,7 @@ const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
 const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
 const PRIORITIES: Readonly<Record<string, Priority>> = { PUT: 'normal', POST: 'normal', DELETE: 'normal' }
 
-export function createEdge(features: readonly EdgeFeature[]) {
+export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
   const app = new Hono<Edge>()
   const routes = Object.fromEntries(features.flatMap((feature) => Object.entries(feature.routes ?? {})))
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))
@@ -42,6 +42,8 @@ export function createEdge(features: readonly EdgeFeature[]) {
     const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
     const pattern = routePath(c, -1)
     const route = routes[`${method} ${pattern}`]
+    const { env } = c
+    if (authorize !== undefined) c.set('authorize', (ask) => authorize(ask, env))
     c.set('features', features)
     c.set('priority', route?.priority ?? PRIORITIES[method] ?? 'low')
     if (current !== undefined) c.set('settings', current)
@@ -57,10 +59,11 @@ export function createEdge(features: readonly EdgeFeature[]) {
   }
 
   app.use(nameRequest, enter, responseHeaders, check)
-  for (const [at, route] of Object.entries<Route>(routes)) {
-    const [method = '', path = ''] = at.split(' ')
-    app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
-  }
+  for (const feature of features)
+    for (const [at, route] of Object.entries<Route>(feature.routes ?? {})) {
+      const [method = '', path = ''] = at.split(' ')
+      app.on(method, path, async (c) => (await checkRoute(c, route, feature)) ?? route.handler(c))
+    }
   for (const [path, methods] of methodsByPath(routes))
     app.all(path, (c) =>
       refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {
@@ -113,10 +116,9 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
 }
 
 /** Checks the network, the caller and the parameters against the description of the route. */
-async function checkRoute(
-  c: EdgeContext,
-  { path = {}, query = {}, access }: Route,
-): Promise<Response | undefined> {
+async function checkRoute(c: EdgeContext, route: Route, feature: EdgeFeature): Promise<Response | undefined> {
+  const isPublic = accessMode(c) === 'open' || 101 in route.answers
+  const { path = {}, query = {}, access = isPublic ? undefined : feature.access } = route
   for (const [name, schema] of Object.entries(path))
     if (schema === peerId && !isPeerId(c.req.param(name) ?? ''))
       return refuse(c, 400, 'bad-name', `invalid ${name}; it must be a PeerId`)
@@ -136,7 +138,7 @@ async function checkRoute(
     const refused = isOpen ? undefined : await refuseUnlessAdmin(c)
     if (refused !== undefined) return refused
   } else if (access !== undefined) {
-    const pass = await requirePass(c, CAPABILITY[access])
+    const pass = await requirePass(c, access)
     if (pass instanceof Response) return pass
     c.set('pass', pass)
   }

@@ -33,7 +33,7 @@ const COMMON_ERRORS: Codes = {
 const ADMIN_ERRORS: Codes = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 const PASS_ERRORS: Codes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
-  403: ['pass-foreign', 'blacklisted'],
+  403: ['pass-foreign', 'blacklisted', 'not-allowed'],
 }
 const NAME_ERRORS: Codes = { 400: ['bad-name'] }
 
@@ -41,7 +41,8 @@ const SECURITY = {
   pass: {
     type: 'http',
     scheme: 'bearer',
-    description: 'A pass from POST /v1/passes, or from a room or mailbox',
+    description:
+      'A pass from POST /v1/passes, or from a room or mailbox. On a closed edge, append a dot and the token in base64url. There, all routes of mail and the DHT need it',
   },
   admin: {
     type: 'http',

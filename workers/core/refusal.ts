@@ -69,13 +69,13 @@ export const wasRefused = (answer: Response) => refusedUpgrades.has(answer)
 
 /**
  * Opens the socket, tells it the reason, and closes it. A browser fails a socket unless the answer has a subprotocol that it offered, so
- * the answer has the first one. `challenge` is what the client's next request for a pass must answer. It follows the code in the reason.
+ * the answer has the first one. `detail` follows the code in the close reason.
  */
 export function refuseUpgrade(
   request: Request,
   code: RefusalCode,
   retryAfterMs = 0,
-  challenge?: string,
+  detail?: string,
 ): Response {
   counters.refusals.add(`code="${code}",over="socket"`)
   const offered = request.headers.get('Sec-WebSocket-Protocol')?.split(',')[0]?.trim()
@@ -83,7 +83,9 @@ export function refuseUpgrade(
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()
   server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
-  server.close(CLOSE_CODE_BASE + REFUSAL[code], challenge === undefined ? code : `${code} ${challenge}`)
+  // A close reason has at most 123 bytes (RFC 6455, section 5.5).
+  const reason = detail === undefined ? code : `${code} ${detail}`.replace(/[^ -~]/g, '?').slice(0, 123)
+  server.close(CLOSE_CODE_BASE + REFUSAL[code], reason)
   const answer = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.add(answer)
   return answer

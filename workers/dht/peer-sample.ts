@@ -12,6 +12,7 @@ import {
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readRecord } from '../../protocol/dht/records/record.ts'
 import type { ShardAnswer } from '../../protocol/dht/types.ts'
+import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import {
   base64url,
@@ -40,9 +41,10 @@ const known = new Map<string, Known>()
 export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
   query: { peers: described('Adds a few peers that announced themselves', only('1')) },
   fields: {
-    peers: optional(described('If asked for with `peers=1`', list(Peer))),
+    peers: optional(described('If asked for with `peers=1`, and the edge is open', list(Peer))),
   },
-  answer: async (c) => (c.req.query('peers') === '1' ? { peers: await samplePeers(c) } : {}),
+  answer: async (c) =>
+    c.req.query('peers') === '1' && accessMode(c) === 'open' ? { peers: await samplePeers(c) } : {},
 }
 
 async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {

@@ -38,6 +38,7 @@ const name = described('The name of an IPNS record: the CID of a libp2p key', te
 
 export const ipfs: EdgeFeature = {
   name: 'ipfs',
+  access: 'records',
   routes: {
     'GET /routing/v1/providers/:cid': {
       summary: 'Find the providers of a CID',

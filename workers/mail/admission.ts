@@ -13,14 +13,15 @@ import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { AccessRules, PutOutcome, StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import { accessMode, splitCredentials } from '../core/access/authorization.ts'
 import { passCode } from '../core/admission.ts'
 import { passCheck } from '../core/admission-context.ts'
-import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
+import type { EdgeContext, Env, LeaseStub, Namespace } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
 /** The mailbox object, by the methods that the Worker calls. */
-export interface MailboxStub {
+export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
   /** `id` is undefined if the envelope was refused before it was hashed. */
   put(
@@ -121,10 +122,10 @@ export async function admitSocket(
   if (!offersWaypost(offered)) return 'version-mismatch'
   const hello = offeredHello(offered)
   if (hello === 'malformed') return 'bad-request'
-  if (hello === 'none') return {} // A sender. Only owners send a hello.
+  // Only owners send a hello. On a closed edge senders use HTTP, where each request shows its access.
+  if (hello === 'none') return accessMode(c) === 'open' ? {} : 'not-allowed'
   if (hello.version !== WIRE_VERSION) return 'version-mismatch'
-  const pass = offeredPass(offered)
-  if (pass === undefined) return 'pass-malformed'
+  const { pass } = splitCredentials(offeredPass(offered) ?? '')
   const { hash, ring } = await passCheck(c.env)
   const checked = await checkPass(hash, ring, pass, { network, subject: id }, Date.now())
   if (typeof checked === 'string') return passCode(checked)

@@ -7,6 +7,7 @@ import { mailboxRoutes } from './mailbox-routes.ts'
 
 export const mail: EdgeFeature = {
   name: 'mail',
+  access: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
   settings: MAILBOX_SETTINGS,
   routes: { ...mailboxRoutes, ...envelopeRoutes },

@@ -1,5 +1,6 @@
 // Routes of a mailbox: its socket, the prekeys that its owner publishes, and the access rules for senders.
 
+import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
 import { KIB } from '../../protocol/core/units.ts'
@@ -17,6 +18,7 @@ import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
 import { AUDIENCE_HEADER, HELLO_HEADER } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import { leaseRoute } from '../core/access/authorization.ts'
 import { refusalOnSocket } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -82,6 +84,7 @@ export const mailboxRoutes: Routes = {
     errors: { 426: ['upgrade-required'] },
     handler: openMailbox,
   },
+  'POST /v1/mailboxes/:id': leaseRoute({ access: 'mail', path, query }, deviceMailbox),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",
     priority: 'normal',
@@ -148,11 +151,13 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   const mailbox = mailboxOf(c)
   const admitted = await admitSocket(c, mailbox)
   if (typeof admitted === 'string') return refuseUpgrade(c.req.raw, admitted)
-  const refusal = HELLO_HEADER in admitted ? await refusalOnSocket(c, mailbox.id) : undefined
-  if (refusal !== undefined) return refuseUpgrade(c.req.raw, refusal.code, refusal.retryAfterMs)
+  const refusal = HELLO_HEADER in admitted ? await refusalOnSocket(c, mailbox.id, 'mail') : undefined
+  if (refusal !== undefined)
+    return refuseUpgrade(c.req.raw, refusal.code, refusal.retryAfterMs, refusal.detail)
   const headers = new Headers({
     Upgrade: 'websocket',
     ...admitted,
+    ...leaseHeader(c.get('lease')),
     ...(await addressHeader(c.req.raw, c.env)),
     [AUDIENCE_HEADER]: toBase64url(await stampAudience(c)),
     // The mailbox does not get the other offered subprotocols, because one of them is the pass.

@@ -11,6 +11,8 @@ export interface ChannelOwner {
   send(bytes: Uint8Array, options: SendOptions & { readonly to?: To }, id?: Uint8Array): Promise<Via>
   /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
   tabOf(to: To): Tab
+  /** Throws `not-allowed` if the user may not send on these channels. */
+  checkRight(): void
   readonly everyone: readonly Tab[]
   openStream(tab: Tab, signal: AbortSignal | undefined): Promise<ByteStream>
   dropped(reason: DropReason): void

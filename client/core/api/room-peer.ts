@@ -2,7 +2,7 @@
 
 import type { Links } from '../link/links.ts'
 import type { Tab } from '../types.ts'
-import type { Peer, Via } from './types.ts'
+import type { Contact, Peer, Via } from './types.ts'
 
 /** A tab in the room, as the room knows it. */
 export interface Member<Presence extends object> {
@@ -18,14 +18,16 @@ export interface Member<Presence extends object> {
 
 /** Made anew with each change, so that React sees the change. The way to the peer is always as of now. */
 export class RoomPeer<Presence extends object> implements Peer<Presence> {
-  readonly id: string
+  declare readonly id: string
+  declare readonly userId?: Contact['userId']
+  declare readonly claims?: Contact['claims']
   readonly connectionId: string
   readonly presence: Partial<Presence>
   readonly #links: Links
 
-  constructor({ id, connectionId }: Tab, presence: Partial<Presence>, links: Links) {
-    this.id = id
-    this.connectionId = connectionId
+  constructor(tab: Tab, presence: Partial<Presence>, links: Links) {
+    Object.assign(this, contactOf(tab))
+    this.connectionId = tab.connectionId
     this.presence = presence
     this.#links = links
   }
@@ -37,4 +39,13 @@ export class RoomPeer<Presence extends object> implements Peer<Presence> {
   get roundTripMs(): number | undefined {
     return this.#links.all.get(this.connectionId)?.roundTripMs
   }
+}
+
+export function contactOf({ id, access }: Tab): Contact {
+  return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
+}
+
+/** `right` is a bit of `DENIED`. */
+export function lacks({ access }: Pick<Tab, 'access'>, right: number): boolean {
+  return ((access?.denied ?? 0) & right) !== 0
 }

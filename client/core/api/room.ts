@@ -4,8 +4,10 @@ import { BROADCAST_BYTES_MAX } from '../../../protocol/core/crypto/broadcast/lim
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
+import { isReservedName } from '../../../protocol/core/names.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
 import type { Links } from '../link/links.ts'
@@ -17,7 +19,7 @@ import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
 import { Channels } from './channels.ts'
 import { Listeners } from './listeners.ts'
 import { OwnPresence } from './presence.ts'
-import { type Member, RoomPeer } from './room-peer.ts'
+import { lacks, type Member, RoomPeer } from './room-peer.ts'
 import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
 import type { ByteStream, Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
@@ -117,10 +119,8 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   // ---- who is there ------------------------------------------------------------------------------------------------
 
   /** Members that were there before us are shown at once, and cause no event. */
-  arrived(newcomer: KnownMember): void {
-    const { id, connectionId } = newcomer
-    if (this.#client.links.blocked.has(id)) return
-    const tab = { id, connectionId }
+  arrived(tab: KnownMember): void {
+    if (this.#client.links.blocked.has(tab.id)) return
     const isNew = this.#state !== 'joining'
     const member: Member<Presence> = {
       tab,
@@ -138,7 +138,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     const early = this.#early.filter(({ message }) => message.tab.connectionId === tab.connectionId)
     this.#early = this.#early.filter((waiting) => !early.includes(waiting))
     for (const { message } of early) void this.receive(message)
-    this.described(newcomer)
+    this.described(tab)
   }
 
   departed({ connectionId }: Tab): void {
@@ -146,7 +146,8 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     if (member === undefined) return
     clearTimeout(member.timer)
     this.#members.delete(connectionId)
-    if (this.#state !== 'closed') {
+    // On a closed edge, the member may have lost its access.
+    if (this.#state !== 'closed' && member.tab.access === undefined) {
       this.#left.set(connectionId, member)
       member.timer = setTimeout(() => this.#left.delete(connectionId), DEPARTED_GRACE_MS)
     }
@@ -206,13 +207,17 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     if (member === undefined) return this.#holdEarly(message)
     member.heardAtMs = nowMs()
     if (message.values[0] === '') return this.#receivePresence(member, message.values)
+    // A member without the right may still answer requests, and ask for the key of presence.
+    const [channel] = message.values
+    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && !isReservedName(channel))
+      return void this.dropped('not-allowed')
     if (!this.#left.has(connectionId)) this.#show(member)
     return this.#channels.receive({ ...message, from: member.peer })
   }
 
   receiveStream({ connectionId }: Tab, incoming: IncomingStream): void {
     const member = this.#members.get(connectionId)
-    if (member === undefined) incoming.stream.reset()
+    if (member === undefined || lacks(member.tab, DENIED.send)) incoming.stream.reset()
     else this.#channels.receiveStream(incoming, member.peer)
   }
 
@@ -226,7 +231,10 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   }
 
   /** Reads what a member has published in the roster. */
-  async described({ id, connectionId, metadata }: KnownMember): Promise<void> {
+  async described({ id, connectionId, metadata, access }: KnownMember): Promise<void> {
+    const member = this.#members.get(connectionId)
+    if (member && (member.peer.userId !== access?.userId || member.peer.claims !== access?.claims))
+      this.#update(member, member.peer.presence)
     if (metadata.length === 0) return
     try {
       await (await this.#openRoster()).receive({ id, connectionId }, metadata)
@@ -272,13 +280,22 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     if (version <= member.version) return
     const isFirst = member.version < 0
     member.version = version
-    member.peer = new RoomPeer(member.tab, presence as Partial<Presence>, this.#client.links)
+    const isHidden = lacks(member.tab, DENIED.presence) || (isFirst && Object.keys(presence).length === 0)
+    if (!isHidden) this.#update(member, presence)
+    this.#show(member)
+  }
+
+  #update(member: Member<Presence>, presence: Partial<Presence>): void {
+    member.peer = new RoomPeer(member.tab, presence, this.#client.links)
     this.#peers = undefined
-    if (!member.isShown) this.#show(member)
-    else if (!isFirst || Object.keys(presence).length > 0) this.#listeners.emit('update', member.peer)
+    if (member.isShown) this.#listeners.emit('update', member.peer)
   }
 
   // ---- sending -------------------------------------------------------------------------------------------------------
+
+  checkRight(): void {
+    this.#active.requireRight('send')
+  }
 
   async send(bytes: Uint8Array, options: SendOptions & { readonly to?: To }): Promise<Via> {
     if (this.#state === 'closed') throw this.#closedError()
@@ -345,8 +362,9 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   }
 
   receiveMedia({ connectionId }: Tab, stream: MediaStream, ended: Promise<void>): void {
-    const from = this.#members.get(connectionId)?.peer
-    if (from !== undefined) this.#listeners.emit('media', stream, { from, ended })
+    const member = this.#members.get(connectionId)
+    if (member !== undefined && !lacks(member.tab, DENIED.send))
+      this.#listeners.emit('media', stream, { from: member.peer, ended })
   }
 
   get everyone(): readonly Tab[] {

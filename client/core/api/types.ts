@@ -37,6 +37,11 @@ export interface ConnectOptions extends Limits {
   readonly network?: string
   /** Keeps the same id across reloads, on this device and for all its tabs. Default: a new id each time. */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
+  /**
+   * Returns a token from your server, for a closed edge. The client calls it for each new socket, and when a token has expired. `room` is
+   * undefined for mail, the DHT and TURN credentials.
+   */
+  token?(room?: string): string | Promise<string>
   /** Never connect directly, so that peers do not learn this device's address. Default: false. */
   readonly relayOnly?: boolean
   /** Use these STUN and TURN servers instead of the edge's. */
@@ -158,6 +163,10 @@ export interface RoomEvents<Presence extends object> {
 /** Someone who can be written to. The id is proven by a key. */
 export interface Contact {
   readonly id: PeerId
+  /** Said by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
+  readonly userId?: string | undefined
+  /** Said by your server, as `userId` is. */
+  readonly claims?: Readonly<Fields> | undefined
 }
 
 /** One tab of a peer in a room, as it was when the object was made. */

@@ -4,18 +4,11 @@ import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { ToldEdge } from '../../../protocol/core/told-edge.ts'
 import { nowMs } from '../machine-runner.ts'
 import type { Edge } from './edge.ts'
+import { type EdgeRequest, fetchFromEdge } from './edge-fetch.ts'
 import { edgeUrl } from './edge-info.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
 import { inTurn, keepToldEdges, readToldEdges } from './told-edges.ts'
-
-/** An edge that has not answered by then is unreachable. Then the request rejects. */
-const ANSWER_TIMEOUT_MS = 20_000
-
-export interface EdgeRequest extends RequestInit {
-  /** Whether the edge learns who makes the request. Default: only for writes, because browsers send a preflight with a pass. */
-  readonly withPass?: boolean
-}
 
 export interface EdgeAccess {
   readonly url: URL
@@ -101,26 +94,6 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
       }
     },
     keepSocket: (path, give) => new EdgeSocket({ edges, edge, path, give }),
-  }
-}
-
-/** Requests a path of the edge, about this network. Rejects if the edge does not answer, or gives no pass. */
-export async function fetchFromEdge(
-  edge: Edge,
-  path: string,
-  { withPass, ...init }: EdgeRequest = {},
-): Promise<Response> {
-  const url = edge.address(path)
-  for (let attempt = 1; ; attempt++) {
-    const timeout = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
-    const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout
-    const headers = new Headers(init.headers)
-    const needsPass = withPass ?? (init.method ?? 'GET') !== 'GET'
-    const pass = needsPass ? await edge.pass({ signal }) : undefined
-    if (pass !== undefined) headers.set('Authorization', `Bearer ${pass}`)
-    const response = await fetch(url, { ...init, headers, credentials: 'omit', signal })
-    if (pass === undefined || response.status !== 401 || attempt > 1) return response
-    edge.refused(pass) // It has expired, or the edge has a new secret. A new pass helps.
   }
 }
 

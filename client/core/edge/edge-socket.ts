@@ -6,6 +6,7 @@ import type {
   SocketEffect,
   SocketInput,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { RENEW_LEASE } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 
@@ -34,7 +35,7 @@ const ABNORMAL = 1006
 export class EdgeSocket {
   /** Where the newest socket is, or will be. */
   edge: Edge
-  /** The reason why the last request for a pass failed. */
+  /** The reason why the last request for a pass failed, or why the edge refused the user. */
   cause: unknown
   readonly #options: EdgeSocketOptions
   #asking = new AbortController()
@@ -51,8 +52,11 @@ export class EdgeSocket {
     const { path, give } = this.#options
     const url = this.edge.address(path)
     url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
-    const closed = ({ code, reason }: { code: number; reason: string }) =>
+    const closed = ({ code, reason }: { code: number; reason: string }) => {
+      const [, denial] = reason.split('not-allowed ')
+      if (denial !== undefined) this.cause = new WaypostError('not-allowed', denial)
       give({ kind: 'socketClosed', socket, code, reason })
+    }
     try {
       this.#socket = new WebSocket(url, offered)
     } catch {
@@ -61,10 +65,14 @@ export class EdgeSocket {
       return
     }
     this.#socket.binaryType = 'arraybuffer'
-    this.#socket.onmessage = ({ data }: MessageEvent<unknown>) => {
-      if (typeof data === 'string') give({ kind: 'socketText', socket, text: data })
-      else if (data instanceof ArrayBuffer)
-        give({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
+    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
+      if (typeof data !== 'string')
+        return give({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
+      give({ kind: 'socketText', socket, text: data })
+      if (data.startsWith(RENEW_LEASE))
+        import('./edge-fetch.ts')
+          .then((code) => code.renewLease(this.edge, this.#options, data))
+          .catch(() => {})
     }
     this.#socket.onclose = closed
   }
@@ -116,7 +124,9 @@ export class EdgeSocket {
     const { signal } = this.#asking
     this.edge = edge
     try {
-      const pass = await edge.pass({ room, signal })
+      const pass = (await Promise.all([edge.pass({ room, signal }), edge.client.tokens?.fresh(room)])).join(
+        '',
+      )
       this.cause = undefined
       if (!signal.aborted) give({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {

@@ -16,6 +16,7 @@ import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeInfo } from './edge-info.ts'
 import type { Answer } from './proof-of-work.ts'
+import type { Tokens } from './tokens.ts'
 
 /** The client that uses the edge. */
 export interface EdgeClient {
@@ -23,6 +24,7 @@ export interface EdgeClient {
   readonly identity: Identity
   readonly suite: Suite
   readonly storage: Storage
+  readonly tokens?: Tokens | undefined
   readonly passes?: KeptPasses | undefined
   /** True if the identity is kept on this device, and with it what the edge says of other edges. */
   readonly isKept?: boolean
@@ -48,7 +50,7 @@ export class Edge {
   renewAtMs = Number.POSITIVE_INFINITY
   /** Set if what answers here is no edge for this client. Then there is no use in trying again. */
   refusal: WaypostError | undefined
-  readonly #client: EdgeClient
+  readonly client: EdgeClient
   #held: HeldPass | undefined
   /** Resolves when we have the pass that an earlier run of this identity left. */
   #restored: Promise<void> | undefined
@@ -59,12 +61,12 @@ export class Edge {
 
   constructor(url: URL, client: EdgeClient) {
     this.url = url
-    this.#client = client
+    this.client = client
   }
 
   /** Returns the address of a path at this edge. The trace is a part of it, because a browser's WebSocket takes no headers. */
   address(path: string): URL {
-    const { network, traceparent } = this.#client
+    const { network, traceparent } = this.client
     const address = new URL(path, this.url)
     address.searchParams.set('network', network)
     const trace = traceparent?.()
@@ -73,7 +75,7 @@ export class Edge {
   }
 
   get network(): string {
-    return this.#client.network
+    return this.client.network
   }
 
   /**
@@ -81,7 +83,7 @@ export class Edge {
    * edge over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
-    this.#restored ??= this.#client.passes?.get(this.#name).then((held) => held && this.#hold(held))
+    this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
     await this.#restored
     if (this.refusal !== undefined) throw this.refusal
     if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
@@ -94,7 +96,7 @@ export class Edge {
 
   /** Returns a request for a pass. It answers the challenge that the edge gave last, or one of its own. */
   async signRequest({ room, signal }: PassOptions): Promise<Uint8Array<ArrayBuffer>> {
-    const { network, identity, suite } = this.#client
+    const { network, identity, suite } = this.client
     const challenge = this.#challenge
     this.#challenge = ''
     const audience = await audienceOf(suite.hash, this.url.origin, network)
@@ -115,15 +117,15 @@ export class Edge {
   renewed(pass: string): void {
     // The pass is new, so its lifetime begins now, whatever our clock says.
     this.#hold({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - MARGIN_MS })
-    this.#client.passes?.set(this.#name, this.#held)
+    this.client.passes?.set(this.#name, this.#held)
   }
 
   /** The edge did not accept this pass, or this request for one. `challenge` is for the next request. */
   refused(pass: string, challenge = ''): void {
     this.#challenge = challenge
-    if (this.#held?.pass !== pass) return
+    if (this.#held?.pass !== pass.split('.')[0]) return
     this.#held = undefined
-    this.#client.passes?.set(this.#name, undefined)
+    this.client.passes?.set(this.#name, undefined)
   }
 
   /** Takes a challenge of the edge. The next request for a pass answers it. */
@@ -150,7 +152,7 @@ export class Edge {
 
   async askAgain(signal?: AbortSignal): Promise<EdgeInfo> {
     const { askEdge } = await import('./edge-info.ts')
-    this.info = await askEdge(this, this.#client.storage, signal)
+    this.info = await askEdge(this, this.client.storage, signal)
     return this.info
   }
 
@@ -165,7 +167,7 @@ export class Edge {
   }
 
   get #name(): string {
-    return `${this.url.href} ${this.#client.network}`
+    return `${this.url.href} ${this.client.network}`
   }
 }
 

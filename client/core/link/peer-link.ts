@@ -51,6 +51,8 @@ export class PeerLink implements Tab, ConnectableLink {
   readonly connectionId: string
   /** True once the application is in a room with the tab. Otherwise only features use the link. */
   isMet = false
+  /** The tab's entry in the room where the application met it last. */
+  member: Tab | undefined
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
   /** The rooms that the tab is in, each with the path through it while there is one. */
@@ -77,6 +79,10 @@ export class PeerLink implements Tab, ConnectableLink {
   }
 
   // ---- where the tab is ---------------------------------------------------------------------------------------------
+
+  get access(): Tab['access'] {
+    return this.member?.access
+  }
 
   get isReachable(): boolean {
     return this.#link.path !== undefined

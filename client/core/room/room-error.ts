@@ -4,8 +4,9 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
 
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
-  // The edge gives no pass, blocks this peer, or is no edge for this client. The cause says which.
-  if ((reason === 'no-pass' || reason === 'blacklisted') && cause instanceof WaypostError) return cause
+  // The edge gives no pass, refuses this peer, or is no edge for this client. The cause says which.
+  if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && cause instanceof WaypostError)
+    return cause
   if (reason === 'unreachable')
     return new WaypostError('edge-unreachable', `no answer from ${edge}`, { cause })
   const { code, message } = ENDS[reason] ?? {

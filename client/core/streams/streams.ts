@@ -2,7 +2,9 @@
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Channels } from '../api/channels.ts'
+import { contactOf, lacks } from '../api/room-peer.ts'
 import { type IncomingStream, receiveStream } from '../api/transfers.ts'
 import type { Contact } from '../api/types.ts'
 import type { Links } from '../link/links.ts'
@@ -51,7 +53,8 @@ export class Streams {
       const view = views.get(incoming.room)
       if (links.blocked.has(from.id)) stream.reset()
       else if (view !== undefined) view.receiveStream(from, incoming)
-      else if (incoming.room === '') channels.receiveStream(incoming, { id: from.id })
+      else if (incoming.room === '' && !lacks(from, DENIED.mail))
+        channels.receiveStream(incoming, contactOf(from))
       else stream.reset()
     } catch {
       dropped('malformed')

@@ -10,7 +10,7 @@ import {
   TURN_RENEW_AT,
   TURN_RENEW_SPREAD,
 } from '../../../protocol/core/turn/limits.ts'
-import { fetchFromEdge } from '../edge/edge-access.ts'
+import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 import { watchNetwork } from '../edge/network-change.ts'
 import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'

@@ -74,6 +74,7 @@ export type SocketEnd =
   | 'room-full'
   | 'version-mismatch'
   | 'blacklisted'
+  | 'not-allowed'
   | 'bad-request'
   | 'too-large'
   /** The edge gives no pass; refuses those that it gives; says that ours belongs to another peer; or cannot read it. */
@@ -101,6 +102,7 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'room-full',
   'version-mismatch',
   'blacklisted',
+  'not-allowed',
   'bad-request',
   'too-large',
   'pass-malformed',

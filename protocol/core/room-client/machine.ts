@@ -211,6 +211,8 @@ export class MembershipMachine implements Machine<MembershipInput, MembershipEff
       }
       case 'undeliverable':
         return // Links send again. The roster shows whether the member is gone.
+      case 'access':
+        return this.#changed(this.roster.setAccess(frame))
       case 'pass':
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
       case 'refusal':

@@ -3,7 +3,13 @@
 import { type PeerId, peerIdText } from '../peer-id.ts'
 import { toBase64url } from '../wire/base64url.ts'
 import { equalBytes } from '../wire/bytes.ts'
-import type { RosterMember } from '../wire/frames.ts'
+import type { AccessFrame, RosterMember } from '../wire/frames.ts'
+
+/** The application's statement about a member of a closed edge. */
+export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
+  readonly userId?: string
+  readonly claims?: Record<string, unknown>
+}
 
 export interface KnownMember {
   readonly id: PeerId
@@ -13,6 +19,7 @@ export interface KnownMember {
   readonly session: Uint8Array
   address: number
   metadata: Uint8Array
+  access?: MemberAccess | undefined
   /** Set while the member is missing in the newest roster. It departs at this time. */
   missingUntilMs: number | undefined
   /** True if a roster showed that it is missing. False if only our socket is lost. */
@@ -27,6 +34,8 @@ export type RosterChange =
   | { readonly kind: 'returned'; readonly member: KnownMember }
 
 export class Roster {
+  /** By connection id, with our own. An entry comes before its member. */
+  readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
   readonly #byAddress = new Map<number, KnownMember>()
 
@@ -71,6 +80,7 @@ export class Roster {
       session: entry.session.slice(),
       address: entry.address,
       metadata: entry.metadata.slice(),
+      access: this.access.get(connectionId),
       missingUntilMs: undefined,
       missed: false,
     }
@@ -116,6 +126,20 @@ export class Roster {
     return [{ kind: 'described', member }]
   }
 
+  setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
+    const connectionId = toBase64url(session)
+    const member = this.of(connectionId)
+    const isSameUser = member?.access?.user === user
+    try {
+      this.access.set(connectionId, { ...JSON.parse(user), denied, user })
+    } catch {
+      return [] // The edge sent invalid JSON.
+    }
+    if (member === undefined) return []
+    member.access = this.access.get(connectionId)
+    return isSameUser ? [] : [{ kind: 'described', member }]
+  }
+
   /** The socket is lost. Members depart unless a roster shows them again until then. */
   allMissing(untilMs: number): void {
     this.#byAddress.clear()
@@ -154,6 +178,7 @@ export class Roster {
 
   #depart(member: KnownMember): RosterChange {
     this.#byConnection.delete(member.connectionId)
+    this.access.delete(member.connectionId)
     this.#vacate(member)
     return { kind: 'departed', member }
   }

@@ -216,6 +216,7 @@ const FIELDS: FrameFields = {
   drained: { bytes: u32 },
   passWanted: {},
   pass: { pass: text },
+  access: { session: bytes(SESSION_BYTES), denied: u8, user: text },
   relay: carried,
   broadcast: carried,
   signal: carried,

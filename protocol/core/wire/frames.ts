@@ -81,6 +81,14 @@ export interface PassFrame {
   readonly kind: 'pass'
   readonly pass: string
 }
+export interface AccessFrame {
+  readonly kind: 'access'
+  readonly session: Uint8Array
+  /** Bits of `DENIED`. */
+  readonly denied: number
+  /** `userId` and `claims` as JSON. */
+  readonly user: string
+}
 /** Frames that travel between members. */
 export interface CarriedFrame<Kind extends 'relay' | 'broadcast' | 'signal'> {
   readonly kind: Kind
@@ -148,6 +156,7 @@ export type RoomFrame =
   | DrainedFrame
   | PassWantedFrame
   | PassFrame
+  | AccessFrame
   | CarriedFrame<'relay'>
   | CarriedFrame<'broadcast'>
   | CarriedFrame<'signal'>

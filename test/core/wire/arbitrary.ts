@@ -84,6 +84,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   drained: frame<'drained'>({ kind: kind('drained'), bytes: u32 }),
   passWanted: frame<'passWanted'>({ kind: kind('passWanted') }),
   pass: frame<'pass'>({ kind: kind('pass'), pass: text }),
+  access: frame<'access'>({ kind: kind('access'), session: exactly(16), denied: u8, user: text }),
   relay: frame<'relay'>({ kind: kind('relay'), address: u32, payload: bytes }),
   broadcast: frame<'broadcast'>({ kind: kind('broadcast'), address: u32, payload: bytes }),
   undeliverable: frame<'undeliverable'>({

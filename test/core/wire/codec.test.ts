@@ -51,6 +51,7 @@ const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   joined: 47,
   metadata: 5,
   pass: 1,
+  access: 18,
   relay: 5,
   broadcast: 5,
   signal: 5,

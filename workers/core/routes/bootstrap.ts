@@ -9,6 +9,7 @@ import type { NamedEdge } from '../../../protocol/core/settings/filter-lists.ts'
 import { VERSION } from '../../../protocol/core/version.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
+import { ACCESS_MODES, accessMode } from '../access/authorization.ts'
 import { passChallenge } from '../admission.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
 import { regionOf } from '../region.ts'
@@ -42,6 +43,10 @@ export const IceServer = object(
 const FIELDS = {
   version: object({ software: text(), wire: count }),
   network: networkName,
+  access: described(
+    'Who may enter: everyone, users with a token, or users that the hook allows',
+    oneOf(ACCESS_MODES),
+  ),
   region: optional(described('Of the caller. Absent if the platform does not say', region)),
   iceServers: list(IceServer),
   turn: optional(described('GET /v1/turn has more ICE servers', only(true))),
@@ -85,6 +90,7 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
   const body = {
     version: { software: VERSION, wire: WIRE_VERSION },
     network: c.get('network'),
+    access: accessMode(c),
     ...(region !== '' && { region }),
     iceServers: ICE_SERVERS,
     relays: relaysFor(new URL(c.req.url).origin, EDGES, region === '' ? undefined : region),

@@ -1,5 +1,6 @@
 // Opens the socket of a room.
 
+import { leaseHeader } from '../../../protocol/core/access/lease.ts'
 import { isRoomName, roomObjectName } from '../../../protocol/core/names.ts'
 import { NAME_LENGTH_MAX } from '../../../protocol/core/room/limits.ts'
 import {
@@ -11,6 +12,7 @@ import {
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import { leaseRoute } from '../access/authorization.ts'
 import { admitToRoom } from '../admission.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { addressHeader } from '../middleware/client-address.ts'
@@ -20,17 +22,24 @@ import { described, networkName, text } from '../schema.ts'
 
 export const SOCKET = { description: 'The socket. If it is refused, it says why and closes' }
 
+const path = { room: described('Any text on one line', text({ maxLength: NAME_LENGTH_MAX })) }
+const query = { network: networkName }
+
 export const roomRoutes: Routes = {
   'GET /v1/rooms/:room': {
     summary: 'Join a room over a WebSocket',
     description: 'Join and pass are subprotocols: see protocol/core/wire/WIRE.md.',
     priority: 'high',
-    path: { room: described('Any text on one line', text({ maxLength: NAME_LENGTH_MAX })) },
-    query: { network: networkName },
+    path,
+    query,
     answers: { 101: SOCKET },
     errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
     handler: joinRoom,
   },
+  'POST /v1/rooms/:room': leaseRoute({ access: 'rooms', path, query }, (c) => {
+    const room = c.req.param('room') ?? ''
+    return isRoomName(room) ? c.env.ROOMS.getByName(roomObjectName(c.get('network'), room)) : undefined
+  }),
 }
 
 async function joinRoom(c: EdgeContext): Promise<Response> {
@@ -46,13 +55,14 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
     return refuse(c, 426, 'upgrade-required', 'a room is a WebSocket', { headers: { Upgrade: 'websocket' } })
   const admission = await admitToRoom(c, room)
   if (!admission.admitted)
-    return refuseUpgrade(c.req.raw, admission.code, admission.retryAfterMs, admission.challenge)
+    return refuseUpgrade(c.req.raw, admission.code, admission.retryAfterMs, admission.detail)
   const headers = {
     Upgrade: 'websocket',
     [JOIN_HEADER]: toBase64url(encode(admission.join)),
     [GRANT_HEADER]: toBase64url(admission.grant),
     [REGION_HEADER]: regionOf(c.req.raw),
     ...(admission.newPass !== undefined && { [NEW_PASS_HEADER]: admission.newPass }),
+    ...leaseHeader(c.get('lease')),
     ...(await addressHeader(c.req.raw, c.env)),
     // The room does not get the other offered subprotocols, because one of them is the pass.
     'Sec-WebSocket-Protocol': SUBPROTOCOL,

@@ -37,6 +37,7 @@ import {
   TURN_LIFETIME_MIN_MS,
   TURN_LIFETIME_MS,
 } from '../../../protocol/core/turn/limits.ts'
+import { ACCESS_SETTINGS } from '../access/settings.ts'
 import {
   parseBase,
   parseCollector,
@@ -192,6 +193,7 @@ export const SETTINGS = {
   ...MEASURING,
   ...TURN,
   ...SECRETS,
+  ...ACCESS_SETTINGS,
 }
 
 export type GivenSettings = Given<typeof SETTINGS>

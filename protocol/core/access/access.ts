@@ -1,0 +1,107 @@
+// The access that an application gives a user, and the check of a request against it. Tokens and the `authorize` hook both give an `Access`.
+
+export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
+export type Right = (typeof RIGHTS)[number]
+
+/** A list that is left out allows everything. An empty list allows nothing. */
+export interface Access {
+  /** Members of the user's rooms see it as `peer.userId`. */
+  readonly userId?: string | undefined
+  /** JSON that those members see as `peer.claims`. */
+  readonly claims?: Readonly<Record<string, unknown>> | undefined
+  /** Names, or prefixes such as `team-*`. */
+  readonly networks?: readonly string[] | undefined
+  /** Names, or prefixes such as `team-*`. */
+  readonly rooms?: readonly string[] | undefined
+  readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
+  /** For a token, the default is one hour from now. */
+  readonly expiresAt?: Date | undefined
+}
+
+/** The `aud` of tokens that `createToken` makes. */
+export const TOKEN_AUDIENCE = 'waypost'
+/** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
+export const TOKEN_SECRET_LENGTH_MIN = 32
+/** A token shares 16 KiB of request headers with a first visitor's request for a pass. */
+export const TOKEN_LENGTH_MAX = 4_096
+/** `userId` and `claims` as JSON. A newcomer gets those of up to 1,000 members. */
+export const USER_BYTES_MAX = 512
+
+const isNames = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.every((name) => typeof name === 'string')
+
+type Field = readonly [expected: string, isValid: (value: unknown) => boolean]
+
+const FIELDS = new Map<string, Field>([
+  ['userId', ['a string', (value) => typeof value === 'string']],
+  ['claims', ['an object', isObject]],
+  ['networks', ['a list of strings', isNames]],
+  ['rooms', ['a list of strings', isNames]],
+  [
+    'rights',
+    [
+      `a list of ${RIGHTS.join(', ')}`,
+      (value) => isNames(value) && value.every((name) => RIGHTS.includes(name as Right)),
+    ],
+  ],
+  ['expiresAt', ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]],
+])
+
+/** Plain objects only. A `Response` or an `Error` has no own fields, and would allow everything. */
+function isObject(value: unknown): value is object {
+  return Object.prototype.toString.call(value) === '[object Object]'
+}
+
+/** Says why a value is no `Access`. Unknown fields are errors, because a misspelt list would allow everything. */
+export function accessProblem(value: unknown): string | undefined {
+  if (!isObject(value)) return 'the access must be an object'
+  for (const [name, given] of Object.entries(value)) {
+    const [expected, isValid] = FIELDS.get(name) ?? []
+    if (isValid === undefined) return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
+    if (given !== undefined && !isValid(given)) return `${name} must be ${expected}`
+  }
+  if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) return undefined
+  return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`
+}
+
+export function userJson({ userId, claims }: Access): string {
+  return JSON.stringify({ userId, claims })
+}
+
+export interface AccessNeed {
+  readonly network: string
+  readonly room?: string | undefined
+  readonly right: Right
+}
+
+/** Says why the access does not cover the need. Returns undefined if it does. */
+export function denialOf(
+  access: Access,
+  { network, room, right }: AccessNeed,
+  nowMs: number,
+): string | undefined {
+  if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) return 'the access has expired'
+  if (!matches(access.networks, network)) return 'the user may not use this network'
+  if (room !== undefined && !matches(access.rooms, room)) return 'the user may not join this room'
+  return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
+}
+
+function matches(patterns: readonly string[] | undefined, name: string): boolean {
+  return (
+    patterns?.some((each) => (each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : each === name)) ??
+    true
+  )
+}
+
+/** The question that the `authorize` hook answers. */
+export interface AccessQuestion {
+  /** The peer's id, proven by its key. */
+  readonly peer: string
+  readonly network: string
+  /** Undefined for mail, the DHT and TURN credentials. */
+  readonly room?: string | undefined
+  /** The result of the client's `token()`. */
+  readonly token?: string | undefined
+  /** The access of the verified token, if the edge has TOKEN_SECRET or TOKEN_JWKS_URL. */
+  readonly access?: Access | undefined
+}

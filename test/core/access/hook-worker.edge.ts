@@ -1,0 +1,20 @@
+// An application's Worker with an `authorize` hook. A token is a user's name. `PUT /users/NAME` sets the hook's answer for that user.
+
+import type { Access } from '../../../protocol/core/access/access.ts'
+import { edgeWith } from '../../../workers/mounted-edge.ts'
+
+export { Blacklist, DhtShard, NetworkRegistry, RelayMailbox, SignalingRoom } from '../../../workers/index.ts'
+
+const users = new Map<string | undefined, Access | false>()
+const edge = edgeWith(async () => ({ files: {}, headers: {} }))({
+  authorize: ({ token, room }) => users.get(`${token}@${room}`) ?? users.get(token ?? 'anonymous') ?? false,
+})
+
+export default {
+  async fetch(request: Request, env: never, context: ExecutionContext): Promise<Response> {
+    const [, name] = new URL(request.url).pathname.split('/users/')
+    if (name === undefined) return edge.fetch(request, env, context)
+    users.set(name, await request.json())
+    return new Response()
+  },
+}

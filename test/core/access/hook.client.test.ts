@@ -1,0 +1,46 @@
+// Real clients at an edge whose `authorize` hook decides who may enter.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { codeOf, newRoom, openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
+
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts', vars: { ACCESS_LEASE_MS } })
+})
+afterAll(() => edge.stop())
+
+const setAnswer = (user: string, answer: unknown) =>
+  fetch(`${edge.url}/users/${user}`, { method: 'PUT', body: JSON.stringify(answer) })
+const join = async (user: string, room: string) =>
+  (await openClient(`${edge.url}/edge`, { token: () => user })).join(room)
+
+it('authorize: decides for each user and room', async () => {
+  await setAnswer('ada@kitchen', {})
+  expect(await codeOf(join('ada', 'kitchen'))).toBe('none')
+  expect(await codeOf(join('ada', 'cellar'))).toBe('not-allowed')
+  expect(await codeOf(join('eve', 'kitchen'))).toBe('not-allowed')
+})
+
+it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
+  'authorize: the invalid answer %j refuses the user',
+  async (answer) => {
+    await setAnswer('typo', answer)
+    await expect(join('typo', 'kitchen')).rejects.toThrow('authorize(): ')
+  },
+)
+
+it('authorize: a new answer changes the claims and rights of a member, and `false` removes it', async () => {
+  await Promise.all([setAnswer('anonymous', {}), setAnswer('bob', { claims: { role: 'editor' } })])
+  const name = newRoom()
+  const watcher = await (await openClient(`${edge.url}/edge`)).join(name) // Has no token, as with cookies.
+  const bob = await join('bob', name)
+  await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'editor' })
+  await setAnswer('bob', { claims: { role: 'reader' }, rights: ['join'] })
+  await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'reader' })
+  await expect.poll(() => codeOf(bob.channel('chat').send('hello'))).toBe('not-allowed')
+  await setAnswer('bob', false)
+  await expect.poll(() => [bob.state, watcher.state, watcher.peers]).toEqual(['closed', 'joined', []])
+})

@@ -1,0 +1,145 @@
+// Real clients at an edge that requires tokens.
+
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } from 'jose'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/features/feature-hosts.ts'
+import { clientOf } from '../../../client/core/waypost.ts'
+import { type Access, createToken } from '../../../client/token.ts'
+import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { CLOSED, TOKEN_SECRET, withAccess, withAccessFor } from '../../support/tokens.ts'
+
+const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
+const jwks = { keys: await Promise.all(Object.values(keys).map(({ publicKey }) => exportJWK(publicKey))) }
+const keyServer = createServer((_, response) => response.end(JSON.stringify(jwks)))
+let edge: LocalEdge
+
+beforeAll(async () => {
+  await new Promise<void>((resolve) => keyServer.listen(0, '127.0.0.1', resolve))
+  const TOKEN_JWKS_URL = `http://127.0.0.1:${(keyServer.address() as AddressInfo).port}`
+  edge = await LocalEdge.start({ vars: { ...CLOSED, TOKEN_JWKS_URL, TOKENS_REVOKED: 'mallory, stolen' } })
+})
+afterAll(async () => {
+  await edge.stop()
+  keyServer.close()
+})
+
+const exp = Math.floor(Date.now() / 1_000) + 3_600
+const ours = (access: Access) => withAccess(access).token
+const signed = (alg: 'HS256' | keyof typeof keys, payload: JWTPayload) => () =>
+  new SignJWT(payload)
+    .setProtectedHeader({ alg })
+    .sign(alg === 'HS256' ? utf8(TOKEN_SECRET) : keys[alg].privateKey)
+
+it.each([
+  ['an exact room', ours({ rooms: ['team-7'], networks: ['default'] })],
+  ['a room prefix', ours({ rooms: ['team-*'] })],
+  ['HS256 from another library', signed('HS256', { exp })],
+  ['ES256', signed('ES256', { exp, aud: 'waypost' })],
+  ['EdDSA', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
+])('token with %s: opens the room', async (_, token) => {
+  expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('joined')
+})
+
+it.each([
+  ['no text', () => '', 'needs a token'],
+  ['another room', ours({ rooms: ['team', 'team-70', 'x*'] }), 'this room'],
+  ['another network', ours({ networks: ['other'] }), 'this network'],
+  ['no right to join', ours({ rights: ['mail'] }), "right 'join'"],
+  ['a past end', ours({ expiresAt: new Date(1e12) }), 'expired'],
+  ['no end', signed('HS256', {}), '`exp`'],
+  ['a revoked user', ours({ userId: 'mallory' }), 'revoked'],
+  ['a revoked id', signed('HS256', { exp, jti: 'stolen' }), 'revoked'],
+  ['another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
+  ['no signature', () => new UnsecuredJWT({ exp }).encode(), 'invalid token'],
+  ['another audience', signed('ES256', { exp, aud: 'other' }), '`aud`'],
+  ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
+  ['a failing server', () => Promise.reject(new Error('status 500')), 'status 500'],
+])('token with %s: join() rejects and says why', async (_, token, reason) => {
+  const joining = (await openClient(edge.url, { token })).join('team-7')
+  await expect(joining).rejects.toMatchObject({
+    code: 'not-allowed',
+    message: expect.stringContaining(reason),
+  })
+})
+
+it('createToken: refuses a short secret, a misspelt field and large claims', async () => {
+  await expect(createToken('short', {})).rejects.toThrow('32 characters')
+  await expect(createToken(TOKEN_SECRET, { room: ['a'] } as Access)).rejects.toThrow("unknown field 'room'")
+  await expect(createToken(TOKEN_SECRET, { claims: { a: 'a'.repeat(600) } })).rejects.toThrow('512 bytes')
+})
+
+it('TURN credentials: need a token beside the pass', async () => {
+  const statusFor = async (options = {}) =>
+    (await hostOf(await openClient(edge.url, options), 'test').fetch('v1/turn')).status
+  expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
+})
+
+it('members: see the user and claims of each other', async () => {
+  const user = { userId: 'zoë', claims: { role: '✎' } }
+  const [zoe, bob] = [
+    await openClient(edge.url, withAccess(user)),
+    await openClient(edge.url, withAccess({ userId: 'bob' })),
+  ]
+  const first = await zoe.join(newRoom())
+  expect((await bob.join(first.name)).peers).toMatchObject([user])
+  await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
+  bob.channel('who').on('message', (_, { from }) => from)
+  expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, ...user })
+})
+
+it('spectator: receives, but cannot send or show presence, even with a modified client', async () => {
+  const [player, spectator] = [
+    await openClient(edge.url, withAccess({})),
+    await openClient(edge.url, withAccess({ rights: ['join'] })),
+  ]
+  const stage = await player.join(newRoom())
+  const seats = await spectator.join(stage.name, { presence: { name: 'Eve' } })
+  const received: unknown[] = []
+  for (const owner of [stage, player]) {
+    owner.channel('chat').on('message', (text) => received.push(text))
+    owner.channel('chat').on('file', (file) => void file.accept())
+  }
+  const sendAll = () =>
+    Promise.all(
+      [seats, spectator].flatMap((owner) => [
+        codeOf(owner.channel('chat').send('boo', { to: player.id })),
+        codeOf(owner.channel('chat').sendFile(new Blob(['boo']), { to: player.id })),
+      ]),
+    )
+  expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
+  clientOf(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
+  expect(await sendAll()).toEqual(['none', 'reset', 'none', 'reset'])
+  seats.channel('chat').on('message', (text) => `got ${text}`)
+  expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')
+  expect(received).toEqual([])
+  expect(stage.peers.map(({ presence }) => presence)).toEqual([{}])
+})
+
+it('expired token: is replaced on the open socket, and a member without a new one is removed', async () => {
+  let tokens = 0
+  const token = () => {
+    tokens++
+    return withAccessFor(4_000).token()
+  }
+  const renewing = await (await openClient(edge.url, { token })).join(newRoom())
+  const expiring = await (await openClient(edge.url, withAccessFor(5_000))).join(renewing.name)
+  const states: string[] = []
+  renewing.on('state', (state) => states.push(state))
+  const error = await new Promise((resolve) => expiring.on('state', (_, error) => error && resolve(error)))
+  expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('expired') })
+  await expect.poll(() => tokens).toBeGreaterThan(2)
+  expect([states, renewing.peers]).toEqual([[], []])
+})
+
+it('lease: another peer cannot renew it', async () => {
+  const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
+  const waypost = await openClient(edge.url, withAccessFor(5_000))
+  const room = await waypost.join('leased')
+  const path = `v1/rooms/leased?lease=${hostOf(waypost, 'test').self.connectionId}`
+  const renew = async () => [(await friend.fetch(path, { method: 'POST' })).status, room.state]
+  await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
+})

@@ -1,0 +1,14 @@
+// Settings of a closed edge, and clients with tokens for it.
+
+import { type Access, createToken } from '../../client/token.ts'
+
+export const TOKEN_SECRET = 'a secret of tests that no deployment has'
+/** Short, so that tests see several renewals. A client has half of it to answer. */
+export const ACCESS_LEASE_MS = 6_000
+export const CLOSED = { TOKEN_SECRET, ACCESS_LEASE_MS }
+
+/** Returns options for `connect()`. */
+export const withAccess = (access: Access) => ({ token: () => createToken(TOKEN_SECRET, access) })
+
+/** Returns options whose only token expires after this time. */
+export const withAccessFor = (ms: number) => withAccess({ expiresAt: new Date(Date.now() + ms) })

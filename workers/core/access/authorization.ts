@@ -1,0 +1,83 @@
+// Asks the application whether a peer may do something: by its token, by the `authorize` hook, or by both.
+
+import {
+  type Access,
+  type AccessNeed,
+  accessProblem,
+  denialOf,
+  type Right,
+  TOKEN_LENGTH_MAX,
+} from '../../../protocol/core/access/access.ts'
+import { type Lease, leaseOf } from '../../../protocol/core/access/lease.ts'
+import { isReservedName } from '../../../protocol/core/names.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url.ts'
+import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
+import { described, text } from '../schema.ts'
+import { verifyToken } from './token.ts'
+
+export const ACCESS_MODES = ['open', 'token', 'hook'] as const
+
+export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
+  if (needsToken(c)) return 'token'
+  return c.get('authorize') === undefined ? 'open' : 'hook'
+}
+
+function needsToken(c: EdgeContext): boolean {
+  const { TOKEN_SECRET, TOKEN_JWKS_URL } = c.get('settings')
+  return TOKEN_SECRET !== '' || TOKEN_JWKS_URL !== ''
+}
+
+/** A client shows its pass, then a dot and its token in base64url. An invalid token counts as missing. */
+export function splitCredentials(shown: string): { readonly pass: string; readonly token?: string } {
+  const [pass = '', encoded = ''] = shown.split('.', 2)
+  const bytes = fromBase64url(encoded)
+  if (!bytes?.length || bytes.length > TOKEN_LENGTH_MAX) return { pass }
+  return { pass, token: new TextDecoder().decode(bytes) }
+}
+
+/** Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's pass must be checked first. */
+export async function checkAccess(
+  c: EdgeContext,
+  subject: Uint8Array,
+  token: string | undefined,
+  right: Right,
+): Promise<Lease | string | undefined> {
+  if (accessMode(c) === 'open') return undefined
+  const peer = peerIdText(subject)
+  const need = needOf(c.get('network'), right, c.req.param('room'))
+  const signed = needsToken(c) ? await verifyToken(token, c.get('settings')) : undefined
+  if (typeof signed === 'string') return signed
+  const authorize = c.get('authorize')
+  const ask = { peer, network: need.network, room: need.room, token, access: signed, request: c.req.raw }
+  const access: Access | false | undefined = authorize === undefined ? signed : await authorize(ask)
+  if (!access) return 'the application refused this user'
+  const problem = accessProblem(access)
+  if (problem !== undefined) return `authorize(): ${problem}`
+  // Strangers meet in the rooms of the DHT. They must not learn who the user is.
+  return denialOf(access, need, Date.now()) ?? leaseOf(peer, need.room === undefined ? {} : access)
+}
+
+/** Rooms with reserved names serve the DHT, so applications need not list them. */
+function needOf(network: string, right: Right, room?: string): AccessNeed {
+  return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
+}
+
+/** Returns the route that renews the lease of a socket. It has the socket's path and query. */
+export function leaseRoute(
+  socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
+  objectOf: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
+): Route {
+  return {
+    ...socket,
+    summary: 'Renew the lease of a socket on a closed edge',
+    priority: 'high',
+    query: { ...socket.query, lease: described("The id in the socket's message `renew`", text()) },
+    answers: { 204: { description: 'The access is valid. If the caller has this lease, it is renewed' } },
+    async handler(c) {
+      const lease = c.get('lease')
+      if (lease !== undefined) await (await objectOf(c))?.renewLease(c.req.query('lease') ?? '', lease)
+      return c.body(null, 204)
+    },
+  }
+}
