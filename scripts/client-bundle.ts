@@ -14,7 +14,7 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /** An application may import these without `connect`. They are a file of their own, because a bundler drops whole files best. */
 const WITHOUT_CONNECT = /[\\/](errors|version)\.ts$/
-/** For browsers that lack some of it. */
+/** Cryptography in JavaScript, for browsers that lack an algorithm. */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 /**
  * Code that most pages need soon after their first message, such as direct connections. It is one file. Many small files would need more

@@ -3,7 +3,8 @@
 
 import { type Challenge, readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { isPeerId } from '../../protocol/core/peer-id.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
@@ -32,12 +33,15 @@ interface Answer {
 
 export class MailboxApi {
   readonly #edge: EdgeAccess
+  readonly #denied: (reason: string) => void
   readonly #closing = new AbortController()
   /** Requests for a peer's first device do not name it. This saves the edge a look-up. */
   readonly #firstDevices = new Map<PeerId, PeerId | undefined>()
   #requests = new AbortController()
 
-  constructor(edge: EdgeAccess) {
+  /** `denied` is called when a closed edge refuses the user. */
+  constructor(edge: EdgeAccess, denied: (reason: string) => void = () => {}) {
+    this.#denied = denied
     this.#edge = edge
   }
 
@@ -129,7 +133,10 @@ export class MailboxApi {
       const text = await readText(response)
       // A captive portal answers with HTML. Then this throws.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
-      return { status: response.status, body }
+      const answer = { status: response.status, body }
+      const { code, message } = errorOf(answer)
+      if (code === 'not-allowed') this.#denied(String(message))
+      return answer
     } catch {
       return undefined
     }
@@ -154,8 +161,8 @@ async function readText(response: Response): Promise<string> {
   return text
 }
 
-function errorOf(answer: Answer | undefined): { readonly code?: unknown; readonly retryAfterMs?: unknown } {
-  return (answer?.body.error ?? {}) as { code?: unknown; retryAfterMs?: unknown }
+function errorOf(answer: Answer | undefined): Answer['body'] {
+  return (answer?.body.error ?? {}) as Answer['body']
 }
 
 function refusalOf(answer: Answer | undefined): MailRefusal | 'unreachable' {

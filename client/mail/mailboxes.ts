@@ -19,6 +19,8 @@ import type { MailState } from './state.ts'
 export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
 export interface MailboxesListener {
+  /** The edge in use refuses the user. */
+  denied(reason: string): void
   /** The mailbox at the edge in use opened. */
   opened(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -134,7 +136,10 @@ export class Mailboxes {
     if (known !== undefined) return known
     const mailbox: Mailbox = {
       edge,
-      api: new MailboxApi(edge),
+      api: new MailboxApi(
+        edge,
+        (reason) => edge === this.#host.edges.working[0] && this.#listener.denied(reason),
+      ),
       connection: this.#connect(edge),
       prekeys: undefined,
       isConnected: false,

@@ -76,6 +76,15 @@ export class MessageSender {
     }
   }
 
+  /** Rejects the messages that wait for a mailbox, because the edge refuses the user. */
+  denied(reason: string): void {
+    for (const [id, { isOnLink }] of this.#sending) {
+      if (isOnLink) continue
+      this.#cancel(id)
+      this.#fail(id, new WaypostError('not-allowed', reason))
+    }
+  }
+
   /** Sends a message of another tab, and tells that tab the outcome. */
   sendForTab(message: MailedMessage): void {
     const id = toBase64url(message.id)

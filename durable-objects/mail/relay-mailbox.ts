@@ -10,7 +10,7 @@ import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rat
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type HelloFrame, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'

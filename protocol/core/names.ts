@@ -1,6 +1,5 @@
 // Names of networks and rooms, and what may be in them.
 
-import { IDENTITY_NAME_LENGTH_MAX } from './crypto/storage/limits.ts'
 import { NAME_LENGTH_MAX } from './room/limits.ts'
 
 export const DEFAULT_NETWORK = 'default'
@@ -29,9 +28,4 @@ export function networkOfRoom(objectName: string): string {
 /** Returns true for rooms in which features meet peers. Applications cannot join them. */
 export function isReservedName(text: string): boolean {
   return text.startsWith('waypost/')
-}
-
-/** An identity's name never leaves the device; it is made of what a network's is, so that it can name a file. */
-export function isIdentityName(text: string): boolean {
-  return text.length <= IDENTITY_NAME_LENGTH_MAX && isNetworkName(text)
 }

@@ -7,7 +7,8 @@ export type PeerId = string & { readonly [peerIdBrand]: true }
 export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 const ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
-const TEXT_LENGTH = 1 + Math.ceil(((PEER_ID_BYTES + MULTIHASH_SHA256.length) * 8) / 5)
+/** `bciq` and the next letter hold the multihash prefix. The last letter ends in three zero bits, so an id has one spelling. */
+const TEXT_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
 
 export function peerIdText(bytes: Uint8Array): PeerId {
   if (bytes.length !== PEER_ID_BYTES)
@@ -21,19 +22,12 @@ export function peerIdText(bytes: Uint8Array): PeerId {
 /** Returns the bytes of a text form. Throws if it is no peer id. */
 export function parsePeerId(text: string): Uint8Array {
   if (typeof text !== 'string') throw new TypeError('a peer id must be a string')
-  const bytes = text.length === TEXT_LENGTH && text[0] === 'b' ? unbase32(text.slice(1)) : undefined
-  if (bytes?.[0] !== MULTIHASH_SHA256[0] || bytes[1] !== MULTIHASH_SHA256[1])
-    throw new RangeError(`not a peer id: ${JSON.stringify(text)}`)
-  return bytes.slice(MULTIHASH_SHA256.length)
+  if (!isPeerId(text)) throw new RangeError(`not a peer id: ${JSON.stringify(text)}`)
+  return unbase32(text.slice(1)).slice(MULTIHASH_SHA256.length)
 }
 
 export function isPeerId(text: string): text is PeerId {
-  try {
-    parsePeerId(text)
-    return true
-  } catch {
-    return false
-  }
+  return typeof text === 'string' && TEXT_FORM.test(text)
 }
 
 /** Makes the string at once. Adding letter by letter makes a string for each. */
@@ -54,15 +48,12 @@ function base32(bytes: Uint8Array): string {
   return String.fromCharCode(...codes)
 }
 
-/** Undefined for a letter outside the alphabet, or for leftover bits that are not zero (a second spelling of one id). */
-function unbase32(text: string): Uint8Array | undefined {
+function unbase32(text: string): Uint8Array {
   const bytes: number[] = []
   let bits = 0
   let held = 0
   for (const letter of text) {
-    const value = ALPHABET.indexOf(letter)
-    if (value < 0) return undefined
-    held = (held << 5) | value
+    held = (held << 5) | ALPHABET.indexOf(letter)
     bits += 5
     if (bits >= 8) {
       bits -= 8
@@ -70,5 +61,5 @@ function unbase32(text: string): Uint8Array | undefined {
       held &= (1 << bits) - 1
     }
   }
-  return held === 0 ? Uint8Array.from(bytes) : undefined
+  return Uint8Array.from(bytes)
 }

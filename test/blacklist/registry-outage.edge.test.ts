@@ -8,7 +8,7 @@ import { encodePassRequest } from '../../protocol/core/crypto/admission/pass-req
 import { sha256Block, stampSearcher } from '../../protocol/core/crypto/admission/proof-of-work-solver.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { administered } from '../support/edge/admin.ts'
 import { newPeer, RoomSocket, refusedFor } from '../support/edge/socket.ts'

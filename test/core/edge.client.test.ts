@@ -14,7 +14,8 @@ import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../protocol/core/crypto/admission/limits.ts'
 import { mintPass, readPass } from '../../protocol/core/crypto/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../protocol/core/crypto/admission/pass-issuer.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
 const suite = await openSuite()

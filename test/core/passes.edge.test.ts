@@ -15,7 +15,7 @@ import { sha256Block, stampSearcher } from '../../protocol/core/crypto/admission
 import { peerIdOf } from '../../protocol/core/crypto/identity.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { bidForPass } from '../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'

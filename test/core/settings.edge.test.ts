@@ -26,8 +26,9 @@ const WRONG: Readonly<Record<string, string>> = {
   RATE_LOCAL: 'yes',
   ICE_SERVERS: '{}',
   TURN_KEY_ID: 'my\nkey',
+  TOKEN_AUDIENCE: 'my app',
 }
-const WRONG_SECRETS = ['PASS_SECRET', 'PASS_SECRET_PREVIOUS', 'ADMIN_TOKEN'] as const
+const WRONG_SECRETS = ['PASS_SECRET', 'PASS_SECRET_PREVIOUS', 'ADMIN_TOKEN', 'TOKEN_SECRET'] as const
 
 describe('edge with invalid settings', () => {
   it.each(

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { blake3Of } from '../../protocol/dht/crypto/blake3.ts'
 import { verifyProvidedKey } from '../../protocol/dht/crypto/provider-list.ts'

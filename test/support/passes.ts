@@ -11,7 +11,7 @@ import { peerIdOf } from '../../protocol/core/crypto/identity.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
 /** The signing secret of edges in tests and benchmarks. No deployment has it. */

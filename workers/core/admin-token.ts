@@ -1,6 +1,6 @@
 // Checks the deployment's ADMIN_TOKEN. The comparison takes as long for every wrong token, and an address has few guesses.
 
-import { sameMac } from '../../protocol/core/crypto/admission/keys.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { BucketTable } from '../../protocol/core/rate-limit/bucket-table.ts'
@@ -41,7 +41,7 @@ export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | unde
   if (retryAfterMs > 0)
     return refuse(c, 429, 'rate-limited', 'too many wrong tokens from this address', { retryAfterMs })
   const [is, should] = await Promise.all([sha256(utf8(shown)), sha256(utf8(wanted))])
-  if (sameMac(is, should)) return undefined
+  if (equalMacs(is, should)) return undefined
   guessers.take(address, GUESSES, nowMs)
   return refuse(c, 403, 'admin-wrong', 'this is not the ADMIN_TOKEN of this edge')
 }

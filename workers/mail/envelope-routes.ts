@@ -1,6 +1,7 @@
 // Envelopes of a mailbox over HTTP. Anyone can send one. Only the owner can read and delete them.
 
-import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
 import {

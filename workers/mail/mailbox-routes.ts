@@ -4,7 +4,8 @@ import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
 import { KIB } from '../../protocol/core/units.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import {
@@ -84,7 +85,7 @@ export const mailboxRoutes: Routes = {
     errors: { 426: ['upgrade-required'] },
     handler: openMailbox,
   },
-  'POST /v1/mailboxes/:id': leaseRoute({ access: 'mail', path, query }, deviceMailbox),
+  'POST /v1/mailboxes/:id/lease': leaseRoute({ access: 'mail', path, query }, deviceMailbox),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",
     priority: 'normal',

@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 
 export interface StampTask {
   readonly challenge: Uint8Array

@@ -1,7 +1,10 @@
 // Checks of what applications pass in about identities: misuse throws, and names the argument.
 
-import { PASSPHRASE_LENGTH_MAX } from '../../../protocol/core/crypto/storage/limits.ts'
-import { isIdentityName } from '../../../protocol/core/names.ts'
+import {
+  IDENTITY_NAME_LENGTH_MAX,
+  PASSPHRASE_LENGTH_MAX,
+} from '../../../protocol/core/crypto/storage/limits.ts'
+import { isNetworkName } from '../../../protocol/core/names.ts'
 import { checkOptions } from '../options.ts'
 import type { IdentityChoice } from '../types.ts'
 
@@ -28,7 +31,9 @@ export function checkChosen(what: string, choice: IdentityChoice): Chosen {
 
 export function checkName(what: string, name: string): void {
   if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
-  if (!isIdentityName(name)) throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
+  // The characters of a network's name are safe in a file name.
+  if (name.length > IDENTITY_NAME_LENGTH_MAX || !isNetworkName(name))
+    throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
 }
 
 export function checkPassphrase(what: string, passphrase: string): void {

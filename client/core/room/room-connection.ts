@@ -6,7 +6,7 @@ import type { Role } from '../../../protocol/core/crypto/handshake/session.ts'
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
 import { MembershipMachine } from '../../../protocol/core/room-client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type {

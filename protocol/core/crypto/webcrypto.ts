@@ -1,6 +1,5 @@
 // All algorithms by WebCrypto. If it lacks one, making a key throws: see suite-selector.ts.
 
-import { fromBase64url } from '../wire/base64url.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 import { type Aead, checkSize, concat, type Hash, type Kem, SIZES, type Signatures } from './suite.ts'
 
@@ -98,7 +97,7 @@ export function nativeKem(subtle: Subtle): Kem {
 async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
   const bytes = await rawPublicKey(subtle, key, 'encapsulateBits').catch(async () => {
     const jwk = (await subtle.exportKey('jwk', key)) as { readonly pub: string }
-    return fromBase64url(jwk.pub) ?? new Uint8Array()
+    return (await import('../wire/base64url-decoder.ts')).fromBase64url(jwk.pub) ?? new Uint8Array()
   })
   checkSize(bytes, SIZES.kemPublicKey)
   return bytes

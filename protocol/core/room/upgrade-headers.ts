@@ -4,8 +4,8 @@
 // that the pass belongs to the peer in the frame. Then it sends the frame and the pass's grant to the room, in headers that only the Worker
 // sets. So the room trusts the Worker, never the client.
 
-import { fromBase64url, toBase64url } from '../wire/base64url.ts'
-import { encode, tryDecode } from '../wire/codec.ts'
+import { fromBase64url } from '../wire/base64url-decoder.ts'
+import { tryDecode } from '../wire/codec.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
 import type { JoinFrame } from '../wire/frames.ts'
 
@@ -18,11 +18,6 @@ export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
 /** The peer's region (protocol/core/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
-
-/** Returns the subprotocols that a client offers: the protocol's name, its join, and its pass or its request for one. */
-export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
-  return [SUBPROTOCOL, JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)), PASS_SUBPROTOCOL_PREFIX + pass]
-}
 
 /** Returns undefined if there is no valid join. */
 export function offeredJoin(offered: string | null | undefined): JoinFrame | undefined {

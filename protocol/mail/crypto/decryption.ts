@@ -1,7 +1,7 @@
 // Decrypts envelopes. An HMAC for each expected turn finds the session. If none matches, the envelope may be a first
 // message, so our prekeys are tried. Commit the new state before you acknowledge the envelope to the mailbox.
 
-import { equalMacs } from '../../core/crypto/handshake/key-schedule.ts'
+import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { equalBytes } from '../../core/wire/bytes.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'

@@ -7,10 +7,11 @@
 // A repeated proof has the same envelope, which the mailbox knows by its id. So the mailbox need not remember used proofs.
 
 import { checkChallenge } from '../../core/crypto/admission/challenge.ts'
-import { type KeyRing, mac, sameMac } from '../../core/crypto/admission/keys.ts'
+import { type KeyRing, mac } from '../../core/crypto/admission/keys.ts'
 import { SCOPE } from '../../core/crypto/admission/layout.ts'
 import { isStamped, stampPlace } from '../../core/crypto/admission/proof-of-work.ts'
 import type { AdmissionRefusal } from '../../core/crypto/admission/refusals.ts'
+import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
 import { Writer } from '../../core/wire/bytes.ts'
 import type { MailRefusal } from '../frame-types.ts'
@@ -57,7 +58,7 @@ export async function checkAccess(
   if (!isDayNear(day, nowMs)) return false
   let fits = false
   for (const key of keys) {
-    const same = sameMac(await accessMac(hash, key, mailbox, day, ofEnvelope), given)
+    const same = equalMacs(await accessMac(hash, key, mailbox, day, ofEnvelope), given)
     fits = same || fits
   }
   return fits

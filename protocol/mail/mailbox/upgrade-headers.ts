@@ -2,7 +2,8 @@
 // the pass belongs to the owner. It passes the hello to the object in a header that only the Worker can set. A socket without a hello
 // belongs to a sender. It needs no pass, because each put has its own proof.
 
-import { fromBase64url, toBase64url } from '../../core/wire/base64url.ts'
+import { toBase64url } from '../../core/wire/base64url.ts'
+import { fromBase64url } from '../../core/wire/base64url-decoder.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../core/wire/frame-registry.ts'
 import { MAIL_SUBPROTOCOL_PREFIX } from '../frame-types.ts'
 import { encodeMail, type HelloFrame, tryDecodeMail } from '../frames.ts'

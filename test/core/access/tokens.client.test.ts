@@ -139,7 +139,7 @@ it('lease: another peer cannot renew it', async () => {
   const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
   const waypost = await openClient(edge.url, withAccessFor(5_000))
   const room = await waypost.join('leased')
-  const path = `v1/rooms/leased?lease=${hostOf(waypost, 'test').self.connectionId}`
+  const path = `v1/rooms/leased/lease?lease=${hostOf(waypost, 'test').self.connectionId}`
   const renew = async () => [(await friend.fetch(path, { method: 'POST' })).status, room.state]
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })

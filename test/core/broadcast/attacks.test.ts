@@ -12,7 +12,7 @@ import {
 import { ReceiverChain } from '../../../protocol/core/crypto/broadcast/receiver-chain.ts'
 import { SenderChain } from '../../../protocol/core/crypto/broadcast/sender-chain.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'

@@ -3,7 +3,8 @@
 // client.
 
 import type { Priority } from '../../../protocol/core/priority-queue.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { Writer } from '../../../protocol/core/wire/bytes.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail } from '../../../protocol/mail/frames.ts'

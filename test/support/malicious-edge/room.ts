@@ -5,7 +5,7 @@
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { parsePeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'

@@ -11,7 +11,7 @@ import {
 import { type Lease, leaseOf } from '../../../protocol/core/access/lease.ts'
 import { isReservedName } from '../../../protocol/core/names.ts'
 import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
 import { described, text } from '../schema.ts'
 import { verifyToken } from './token.ts'
@@ -63,7 +63,7 @@ function needOf(network: string, right: Right, room?: string): AccessNeed {
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
 }
 
-/** Returns the route that renews the lease of a socket. It has the socket's path and query. */
+/** Returns the route that renews the lease of a socket. Its path is the socket's, with `/lease` at the end. */
 export function leaseRoute(
   socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
   objectOf: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,

@@ -14,8 +14,8 @@ export const ACCESS_SETTINGS = {
   TOKEN_AUDIENCE: text<string>(
     'the `aud` that those tokens must have',
     TOKEN_AUDIENCE,
-    'must be one line of text',
-    (given) => (/^.+$/.test(given) ? given : undefined),
+    'must be a name or an address, without spaces',
+    (given) => (/^\S+$/.test(given) ? given : undefined),
   ),
   ACCESS_LEASE_MS,
   TOKEN_SECRET: secret(

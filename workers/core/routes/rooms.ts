@@ -36,7 +36,7 @@ export const roomRoutes: Routes = {
     errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
     handler: joinRoom,
   },
-  'POST /v1/rooms/:room': leaseRoute({ access: 'rooms', path, query }, (c) => {
+  'POST /v1/rooms/:room/lease': leaseRoute({ access: 'rooms', path, query }, (c) => {
     const room = c.req.param('room') ?? ''
     return isRoomName(room) ? c.env.ROOMS.getByName(roomObjectName(c.get('network'), room)) : undefined
   }),

@@ -6,8 +6,9 @@
 // of the resource. It shows before any hash is computed that a challenge was made for something else.
 
 import { equalBytes, Reader, Writer } from '../../wire/bytes.ts'
+import { equalMacs } from '../equal-macs.ts'
 import type { Hash } from '../suite.ts'
-import { type EdgeKeys, type KeyRing, mac, ringOf, sameMac } from './keys.ts'
+import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
 import { CHALLENGE_BYTES, SCOPE, type Scope } from './layout.ts'
 import {
   CHALLENGE_EARLY_MS,
@@ -81,7 +82,7 @@ export async function checkChallenge(
   const [prefix, given] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]
   for (const keys of ringOf(ring)) {
     const wanted = await mac(hash, await keys.challenge(challenge.timeMs), prefix, resource)
-    if (sameMac(wanted, given)) return challenge
+    if (equalMacs(wanted, given)) return challenge
   }
   return 'forged'
 }

@@ -1,6 +1,6 @@
 // Derives the edge's keys from its secret: one for passes, and one for the challenges of each day.
 
-import { fromBase64url } from '../../wire/base64url.ts'
+import { fromBase64url } from '../../wire/base64url-decoder.ts'
 import { Writer } from '../../wire/bytes.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../contexts.ts'
 import type { Hash } from '../suite.ts'
@@ -92,11 +92,4 @@ export const ringOf = ({ current, previous }: KeyRing): readonly EdgeKeys[] =>
 
 export async function mac(hash: Hash, key: Uint8Array, ...parts: readonly Uint8Array[]) {
   return (await hash.hmac(key, ...parts)).subarray(0, MAC_BYTES)
-}
-
-/** Takes the same time whatever differs, so that the time does not tell how much of a guess was right. */
-export function sameMac(a: Uint8Array, b: Uint8Array): boolean {
-  let different = a.length ^ b.length
-  for (let i = 0; i < a.length; i++) different |= (a[i] ?? 0) ^ (b[i] ?? 0)
-  return different === 0
 }

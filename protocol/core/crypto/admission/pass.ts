@@ -4,11 +4,13 @@
 //
 // 63 bytes, and so exactly 84 letters of base64url, with one spelling. The expiry is in seconds.
 
-import { fromBase64url, toBase64url } from '../../wire/base64url.ts'
+import { toBase64url } from '../../wire/base64url.ts'
+import { fromBase64url } from '../../wire/base64url-decoder.ts'
 import { equalBytes, Reader, Writer } from '../../wire/bytes.ts'
+import { equalMacs } from '../equal-macs.ts'
 import { checkSize, type Hash, SIZES } from '../suite.ts'
 import { NETWORK_TAG_BYTES, networkTag } from './audience.ts'
-import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf, sameMac } from './keys.ts'
+import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
 import type { AdmissionRefusal } from './refusals.ts'
 
 const VERSION = 1
@@ -87,7 +89,7 @@ export async function checkPass(
   if (!equalBytes(parsed.networkTag, await networkTag(hash, network))) return 'foreign'
   if (parsed.pass.expiresAtMs <= nowMs) return 'expired'
   for (const keys of ringOf(ring)) {
-    if (!sameMac(await mac(hash, keys.pass, parsed.claims), parsed.mac)) continue
+    if (!equalMacs(await mac(hash, keys.pass, parsed.claims), parsed.mac)) continue
     if (subject !== undefined && !equalBytes(subject, parsed.pass.subject)) return 'wrong-key'
     return { ...parsed.pass, grant: parsed.claims.slice(GRANT_AT, GRANT_AT + GRANT_BYTES) }
   }

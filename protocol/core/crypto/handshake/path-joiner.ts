@@ -2,10 +2,11 @@
 // initiator uses even path numbers and the responder odd ones, each number once. So records of different paths never share a key.
 
 import { equalBytes, Reader } from '../../wire/bytes.ts'
+import { equalMacs } from '../equal-macs.ts'
 import { concat, type Suite } from '../suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type Dropped, dropped } from './drops.ts'
-import { equalMacs, expand, take, wipe } from './key-schedule.ts'
+import { expand, take, wipe } from './key-schedule.ts'
 import { PATH_ACCEPT, PATH_JOIN } from './labels.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
 import { other, type Role, type Session } from './session.ts'

@@ -92,7 +92,7 @@ export class RecordLayer {
   renew(traffic: Traffic, peerHasIt: boolean): void {
     if (this.#closed || !this.settled) {
       wipe(traffic.send, traffic.receive)
-      throw new TypeError('a closed link, or one whose last fresh secret is not in use yet, takes no other')
+      throw new TypeError('the link is closed, or a key update is pending')
     }
     this.#receiving.renew(traffic.receive)
     this.#waiting = traffic.send

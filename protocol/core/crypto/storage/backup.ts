@@ -4,7 +4,8 @@
 //
 // The check is a hash of the text. It tells a damaged text from a wrong passphrase, and does not help an attacker to guess.
 
-import { fromBase64url, toBase64url } from '../../wire/base64url.ts'
+import { toBase64url } from '../../wire/base64url.ts'
+import { fromBase64url } from '../../wire/base64url-decoder.ts'
 import { equalBytes } from '../../wire/bytes.ts'
 import { checkSize, concat, type Hash } from '../suite.ts'
 import { IDENTITY_BACKUP_LABEL } from './labels.ts'
