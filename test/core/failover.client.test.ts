@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { Edge } from '../../client/core/edge/edge.ts'
 import type { RoomState, Waypost } from '../../client/index.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -138,27 +139,33 @@ describe('two edges', () => {
 })
 
 describe('learned edges', () => {
-  it('learned edge: is used by a stored identity if its own edges do not answer', async () => {
+  it('learned edge: is used by a stored identity if its own edges do not answer, but not with relayOnly', async () => {
     const relays = JSON.stringify([{ url: first.url }, { url: second.url }])
     await first.restart({ EDGES: relays })
-    const toEdge = vi.spyOn(globalThis, 'fetch')
+    const asked = vi.spyOn(Edge.prototype, 'ask')
     const alice = await openClient(first.url, as('alice'))
     await isOpen(alice)
     expect(reportOf(alice).edges).toBe(undefined)
     // After it connects, a client with a stored identity asks the edge for other edges.
-    await expect.poll(() => toEdge.mock.calls.some(([url]) => `${url}`.includes('/v1/bootstrap'))).toBe(true)
-    await Promise.all(toEdge.mock.settledResults.map(({ value }) => value))
-    toEdge.mockRestore()
+    // `ask` resolves after the answer is stored.
+    await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
+    asked.mockRestore()
     await alice.close()
     await first.kill()
     const again = await openClient(first.url, as('alice'))
     await uses(again, second)
-    expect(reportOf(again).edges).toEqual([
-      { url: `${first.url}/`, state: 'failed', inUse: false, learnt: false },
-      { url: `${second.url}/`, state: 'healthy', inUse: true, learnt: true },
-    ])
+    await expect
+      .poll(() => reportOf(again).edges)
+      .toEqual([
+        { url: `${first.url}/`, state: 'failed', inUse: false, learnt: false },
+        { url: `${second.url}/`, state: 'healthy', inUse: true, learnt: true },
+      ])
     await again.join(newRoom())
     await again.close()
+    const hidden = await openClient(first.url, { ...as('alice'), relayOnly: true })
+    expect(await codeOf(hidden.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+    expect(reportOf(hidden).edges).toBe(undefined)
+    await hidden.close()
     const stranger = await openClient(first.url)
     expect(await codeOf(stranger.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
     await first.up()

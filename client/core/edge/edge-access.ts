@@ -8,7 +8,7 @@ import { type EdgeRequest, fetchFromEdge } from './edge-fetch.ts'
 import { edgeUrl } from './edge-info.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
-import { inTurn, keepToldEdges, readToldEdges } from './told-edges.ts'
+import { inTurn, keepToldEdges, mayUseLearntEdges, readToldEdges } from './told-edges.ts'
 
 export interface EdgeAccess {
   readonly url: URL
@@ -70,6 +70,7 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     },
     told: () => readToldEdges(storage, network, isSecure(), nowMs()),
     learn: (told) => {
+      if (!mayUseLearntEdges(edges.client)) return
       keeping = keeping.then(() => keepToldEdges(storage, network, told))
       edges.learn(inTurn(told, network))
     },

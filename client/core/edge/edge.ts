@@ -11,6 +11,7 @@ import {
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -21,6 +22,7 @@ import type { Tokens } from './tokens.ts'
 /** The client that uses the edge. */
 export interface EdgeClient {
   readonly network: string
+  readonly notDirect?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
   readonly storage: Storage

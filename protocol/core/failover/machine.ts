@@ -6,6 +6,7 @@
 // 1. One edge is in use at any time. `use` always names another one than before.
 // 2. An edge has at most one test under way, and the next one has its time.
 // 3. The client returns to a failed edge after several answers over some time, and at once if no other edge answers.
+// 4. A learnt edge that is not in use is tested only while all named edges have failed. A test reveals the client's IP address.
 
 import type { Machine, Random } from '../machine-interface.ts'
 import {
@@ -274,6 +275,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = this.#at(index)
     edge.returnAtMs = NEVER
     edge.pauses = 0
+    if (edge.learnt && edge.state === 'untried') edge.testAtMs = nowMs
     if (edge.state === 'recovering') {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
@@ -299,10 +301,11 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #testDue(nowMs: number): void {
+    const hasNamed = this.#edges.some(({ learnt, state }) => !learnt && state !== 'failed')
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.testAtMs > nowMs) continue
       edge.testAtMs = NEVER
-      if (edge.isTesting) continue
+      if (edge.isTesting || (edge.learnt && index !== this.#current && hasNamed)) continue
       edge.isTesting = true
       this.#effects.push({ kind: 'test', edge: index })
     }

@@ -207,6 +207,20 @@ describe('several edges', () => {
     expect(() => learns(9, 1)).toThrow(RangeError)
   })
 
+  it('learned edges: are not contacted after a broken socket, but after the named edge has failed', () => {
+    const scene = new Scene([false, true]).start()
+    const contacts = () => scene.looks.filter(({ edge }) => edge === 1).length
+    const breaks = (isThere: boolean) => {
+      scene.there[0] = isThere
+      scene.give({ kind: 'lost', edge: 0 })
+      scene.pass(60_000)
+    }
+    breaks(true)
+    expect(contacts()).toBe(0)
+    breaks(false)
+    expect([contacts(), scene.machine.current]).toEqual([1, 1])
+  })
+
   it('learned edges: are used only while no other works', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false

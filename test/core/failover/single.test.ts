@@ -58,7 +58,7 @@ describe('start', () => {
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
     expect(give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
     expect(give({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
-    expect(give({ kind: 'tested', edge: 1, answered: false })).toEqual(['use 2'])
+    expect(give({ kind: 'tested', edge: 1, answered: false })).toEqual(['use 2', 'test 2'])
   })
 
   it('start: the order contains only usable edges that the application named', () => {
