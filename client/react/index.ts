@@ -7,13 +7,14 @@ import { type ClientOrPromise, enterRoom } from './shared-rooms.ts'
 interface Joined<Presence extends object> {
   readonly waypost: ClientOrPromise
   readonly name: string
+  readonly password: string | undefined
   readonly room?: Room<Presence>
   readonly error?: unknown
 }
 
 /**
  * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. If the
- * room cannot be joined, or is closed by the edge, the nearest error boundary gets the error.
+ * room cannot be joined, or is closed by the edge, the nearest error boundary gets the error. A new `password` joins again.
  */
 export function useRoom<Presence extends object = Fields>(
   waypost: Waypost | Promise<Waypost>,
@@ -22,11 +23,13 @@ export function useRoom<Presence extends object = Fields>(
 ): Room<Presence> | undefined {
   const [joined, setJoined] = useState<Joined<Presence>>()
   const atFirst = useRef(options)
+  const password = options?.password
   useEffect(() => {
-    const show = (state: Pick<Joined<Presence>, 'room' | 'error'>) => setJoined({ waypost, name, ...state })
-    return enterRoom(waypost, name, atFirst.current, show)
-  }, [waypost, name])
-  if (joined?.waypost !== waypost || joined.name !== name) return undefined
+    const show = (state: Pick<Joined<Presence>, 'room' | 'error'>) =>
+      setJoined({ waypost, name, password, ...state })
+    return enterRoom(waypost, name, { ...atFirst.current, password }, show)
+  }, [waypost, name, password])
+  if (joined?.waypost !== waypost || joined.name !== name || joined.password !== password) return undefined
   if (joined.error !== undefined) throw joined.error
   return joined.room
 }

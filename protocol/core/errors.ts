@@ -10,6 +10,7 @@ export const HINTS = {
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Is the edge running? Start one with `npx waypost dev`.',
   'not-allowed': 'Ask the operator of the edge for access.',
+  'wrong-password': 'Join with its `password`.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
   'too-large': 'Send less at once, or use `sendFile` or `open`.',

@@ -75,6 +75,27 @@ export function mount({ edge, room, name }: AppOptions): void {
   root.render(h(StrictMode, null, h(Boundary, null, h(Cursors), h(Names))))
 }
 
+/** Mounts a component that joins with the password in its input. */
+export function mountWithPassword({ edge, room, name }: AppOptions): void {
+  const waypost = connect(edge)
+
+  function Protected() {
+    const [password, setPassword] = useState('first')
+    const joined = useRoom<Cursor>(waypost, room, { password, presence: { name } })
+    const names = usePeers(joined, (peer) => peer.presence.name)
+    const onChange = ({ target }: { readonly target: HTMLInputElement }) => setPassword(target.value)
+    return h(
+      'main',
+      null,
+      h('input', { onChange }),
+      h('p', { id: 'state' }, [joined?.state, password, ...names].join()),
+    )
+  }
+
+  root = createRoot(document.body)
+  root.render(h(StrictMode, null, h(Boundary, null, h(Protected))))
+}
+
 export function unmount(): void {
   root?.unmount()
 }

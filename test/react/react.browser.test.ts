@@ -3,7 +3,7 @@
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
-import { newRoom } from '../support/clients.ts'
+import { newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
@@ -51,6 +51,20 @@ describe('components in a room', () => {
     await shows(bob, 'peers', 'Ada 2')
     await ada.evaluate(() => app.unmount())
     await shows(bob, 'peers', '')
+  })
+
+  it('join again when the password changes, and give a wrong one to the error boundary', async () => {
+    const room = newRoom()
+    const ada = await browser.page()
+    await ada.addScriptTag({ content: script })
+    await ada.evaluate((options) => app.mountWithPassword(options), { edge: edge.url, room, name: 'Ada' })
+    await ada.getByText('joined,first').waitFor()
+    await ada.fill('input', 'second')
+    await ada.getByText('joined,second').waitFor()
+    await (await openClient(edge.url)).join(room, { password: 'second', presence: { name: 'Bob' } })
+    await ada.getByText('joined,second,Bob').waitFor()
+    await ada.fill('input', 'third')
+    expect(await ada.locator('#error').textContent()).toBe('wrong-password')
   })
 
   it('render only when what they select changes', async () => {

@@ -170,6 +170,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     if (state === 'closed') {
       for (const { timer } of [...this.#members.values(), ...this.#left.values()]) clearTimeout(timer)
       this.#members.clear()
+      this.#ungreeted.splice(0)
       this.#membersChanged()
       this.#presence.close()
       void this.#roster?.then((roster) => roster.close())
@@ -204,7 +205,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   receive(message: Message): Promise<unknown> | undefined {
     const { connectionId } = message.tab
     const member = this.#members.get(connectionId) ?? this.#left.get(connectionId)
-    if (member === undefined) return this.#holdEarly(message)
+    if (member?.tab.id !== message.tab.id) return this.#holdEarly(message)
     member.heardAtMs = nowMs()
     if (message.values[0] === '') return this.#receivePresence(member, message.values)
     // A member without the right may still answer requests, and ask for the key of presence.
@@ -230,14 +231,14 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     this.#early = [...waiting, { message, untilMs: now + STRANGER_WAITS_MS }]
   }
 
-  /** Reads what a member has published in the roster. */
+  /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
   async described({ id, connectionId, metadata, access }: KnownMember): Promise<void> {
     const member = this.#members.get(connectionId)
     if (member && (member.peer.userId !== access?.userId || member.peer.claims !== access?.claims))
       this.#update(member, member.peer.presence)
     if (metadata.length === 0) return
     try {
-      await (await this.#openRoster()).receive({ id, connectionId }, metadata)
+      await (await this.#openRoster()).receive({ id, connectionId }, metadata.subarray(1))
     } catch {
       this.dropped('malformed')
     }

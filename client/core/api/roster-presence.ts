@@ -5,6 +5,7 @@ import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
 import type { Tab } from '../types.ts'
@@ -150,12 +151,13 @@ export function openRosterPresence<From>(
   channels: Channels<From>,
 ): RosterPresence {
   const keys = channels.openReserved('presence-key')
+  const mark = Uint8Array.of(connection.listener.proven === undefined ? 0 : PASSWORD_MARK)
   const roster = new RosterPresence(suite, identity, {
     get isFirst() {
       return room.everyone.every(({ connectionId }) => identity.connectionId < connectionId)
     },
     askForKey: (to, id) => keys.request(id, { to }),
-    publish: (metadata) => connection.give({ kind: 'describe', metadata }),
+    publish: (sealed) => connection.give({ kind: 'describe', metadata: concat([mark, sealed]) }),
     received: (tab, bytes) => {
       if (connection.machine.roster.of(tab.connectionId) === undefined) return
       room.receive({ tab, values: ['', ...decodeCbor(bytes)], via: 'relay', size: bytes.length })

@@ -121,6 +121,8 @@ export interface Identities {
 export interface JoinOptions<Presence> extends Limits {
   /** Our presence from the start. */
   readonly presence?: Partial<Presence>
+  /** The first peer in an empty room sets it. With another one, or none, `join` rejects with `wrong-password`. */
+  readonly password?: string | undefined
 }
 
 export interface Room<Presence extends object = Fields> extends Closable {

@@ -5,12 +5,12 @@ import { makeHello } from '../../../protocol/core/crypto/handshake/initiator.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED, PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
 import type { RoomStatus, Tab } from '../types.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import { RoomConnection, type RoomListener } from './room-connection.ts'
-import { roomErrorOf } from './room-error.ts'
+import { roomErrorOf, wrongPasswordError } from './room-error.ts'
 
 /** The parts of the client that a room uses. */
 export interface RoomOwner extends BroadcastOwner {
@@ -35,6 +35,8 @@ const FAREWELL_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
+  readonly timeoutMs: number
+  readonly password: string | undefined
   readonly connection: RoomConnection
   state: RoomState | 'joining' = 'joining'
   readonly #owner: RoomOwner
@@ -46,8 +48,10 @@ export class ActiveRoom {
   /** Calls of `join()` that wait for us to be in the room. */
   #waiting = 0
 
-  constructor(name: string, timeoutMs: number, owner: RoomOwner) {
+  constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
     this.name = name
+    this.timeoutMs = timeoutMs
+    this.password = password
     this.#owner = owner
     const { network, identity, edges } = owner.parts
     this.connection = new RoomConnection(
@@ -61,7 +65,19 @@ export class ActiveRoom {
   start(): void {
     if (this.#isStarted) return
     this.#isStarted = true
-    void this.connection.start(this.isHidden ? undefined : makeHello(this.#owner.parts.suite))
+    if (this.password === undefined)
+      void this.connection.start(this.isHidden ? undefined : makeHello(this.#owner.parts.suite))
+    else
+      import('./password-filter.ts')
+        .then((code) => code.joinWithPassword(this, this.#owner))
+        .catch((error) => this.fail(error))
+  }
+
+  /** Gives up joining. */
+  fail(error: unknown): void {
+    this.#entering.reject(error)
+    this.#become('closed')
+    void this.leave()
   }
 
   /** True while only features have joined the room. */
@@ -71,7 +87,7 @@ export class ActiveRoom {
 
   /** All other tabs in the room. */
   get members(): readonly KnownMember[] {
-    return [...this.connection.machine.roster.members()]
+    return [...(this.connection.listener.proven ?? this.connection.machine.roster.members())]
   }
 
   /** The application has joined the room. */
@@ -161,6 +177,10 @@ export class ActiveRoom {
     const { links, dropped } = this.#owner
     return {
       entered: (again) => {
+        // One member with a password is not enough, or it could lock an open room.
+        const isLocked =
+          this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
+        if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
         this.#become('joined')
         links.roomChanged()
         if (again) return

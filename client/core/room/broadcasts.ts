@@ -162,6 +162,7 @@ export function openBroadcasts(
     receive: (member, bytes) => {
       const from = links.all.get(member)
       if (from === undefined) dropped('unknown-peer')
+      else if (!from.isMet) dropped('stranger')
       else owner.receiveIndirect(from, bytes, 'relay')
     },
     dropped,

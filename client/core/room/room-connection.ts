@@ -21,6 +21,8 @@ import { bothEnds, type Path } from '../link/path.ts'
 import { MachineRunner, oncePerMicrotask } from '../machine-runner.ts'
 
 export interface RoomListener {
+  /** The members that have proved the password. Undefined in a room without one. */
+  readonly proven?: Iterable<KnownMember>
   entered(again: boolean): void
   interrupted(): void
   /** `hello` is the newcomer's first handshake message. */
@@ -51,7 +53,8 @@ export class RoomConnection {
   readonly network: string
   readonly machine: MembershipMachine
   readonly #options: RoomHostOptions
-  readonly #listener: RoomListener
+  /** A password filter replaces it before the start. */
+  listener: RoomListener
   readonly #host: MachineRunner<MembershipInput, MembershipEffect>
   readonly #socket: EdgeSocket
   /** Undefined once the links have had the chance to use it. */
@@ -67,7 +70,7 @@ export class RoomConnection {
     const path = `v1/rooms/${encodeURIComponent(room)}`
     this.#socket = new EdgeSocket({ edges, path, room, give: (input) => this.give(input) })
     this.#options = options
-    this.#listener = listener
+    this.listener = listener
     this.machine = new MembershipMachine({
       peer: identity.bytes,
       session: identity.session,
@@ -101,7 +104,7 @@ export class RoomConnection {
   #entered({ again, greeted }: Extract<MembershipEffect, { kind: 'entered' }>): void {
     this.#socket.changed(true)
     this.#isGreeted = greeted
-    this.#listener.entered(again)
+    this.listener.entered(again)
     this.#forgetHello()
   }
 
@@ -126,19 +129,19 @@ export class RoomConnection {
         return this.#entered(effect)
       case 'interrupted':
         this.#socket.changed(false)
-        return this.#listener.interrupted()
+        return this.listener.interrupted()
       case 'arrived':
-        return this.#listener.arrived(effect.member, effect.hello)
+        return this.listener.arrived(effect.member, effect.hello)
       case 'departed':
-        return this.#listener.departed(effect.member)
+        return this.listener.departed(effect.member)
       case 'described':
-        return this.#listener.described(effect.member)
+        return this.listener.described(effect.member)
       case 'returned':
-        return this.#listener.returned(effect.member)
+        return this.listener.returned(effect.member)
       case 'heard':
-        return this.#listener.heard(effect.as, effect.from, effect.payload)
+        return this.listener.heard(effect.as, effect.from, effect.payload)
       case 'drop':
-        return this.#listener.dropped(effect.reason)
+        return this.listener.dropped(effect.reason)
       case 'blocked':
         this.#socket.cause = blockedError(effect.retryAfterMs)
         return
@@ -146,7 +149,7 @@ export class RoomConnection {
         this.#host.stop()
         this.#socket.stop()
         this.#forgetHello()
-        return this.#listener.ended(effect.reason, this.#socket.cause, this.#socket.edge.url)
+        return this.listener.ended(effect.reason, this.#socket.cause, this.#socket.edge.url)
       default:
         return this.#socket.perform(effect)
     }

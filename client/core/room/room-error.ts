@@ -16,10 +16,14 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
   return new WaypostError(code, `${message} (room '${room}')`, { cause })
 }
 
+export function wrongPasswordError(room: string): WaypostError {
+  return new WaypostError('wrong-password', `the room '${room}' has another password`)
+}
+
 /** All others are refusals of the edge, whose names say enough. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
-  'room-full': { code: 'room-full', message: 'the room has all the members it may have' },
+  'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',
     message: 'edge and client speak different versions of the protocol',

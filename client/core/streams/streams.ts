@@ -51,7 +51,7 @@ export class Streams {
     try {
       const incoming = await receiveStream(stream)
       const view = views.get(incoming.room)
-      if (links.blocked.has(from.id)) stream.reset()
+      if (links.blocked.has(from.id) || !links.all.get(from.connectionId)?.isMet) stream.reset()
       else if (view !== undefined) view.receiveStream(from, incoming)
       else if (incoming.room === '' && !lacks(from, DENIED.mail))
         channels.receiveStream(incoming, contactOf(from))

@@ -3,6 +3,7 @@
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
+import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { makeBackup, openBackup } from '../../../protocol/core/crypto/storage/backup.ts'
 import {
   type About,
@@ -15,7 +16,6 @@ import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from '../../../protocol/core
 import {
   type Keeping,
   lockBox,
-  passphraseKey,
   unlockBox,
 } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'

@@ -3,7 +3,8 @@
 // Each secret has its own salt and key, so the nonce can be zero. The number of rounds is stored
 // with it, so it can rise later. A changed number gives another key.
 
-import { Reader, utf8, Writer } from '../../wire/bytes.ts'
+import { Reader, Writer } from '../../wire/bytes.ts'
+import { passphraseKey } from '../passphrase-key.ts'
 import type { Subtle } from '../subtle-crypto.ts'
 import { SIZES, type Suite } from '../suite.ts'
 import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from './limits.ts'
@@ -48,22 +49,4 @@ export async function unlockBox(
   if (rounds < 1 || rounds > PASSPHRASE_ROUNDS_MAX) return undefined
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
   return key.open(NONCE, about, reader.rest())
-}
-
-/**
- * Derives a key with PBKDF2. A memory-hard function would cost a guesser more, but platforms have none, and in JavaScript it would slow
- * down the owner most.
- */
-export async function passphraseKey(
-  subtle: Subtle,
-  passphrase: string,
-  salt: Uint8Array,
-  rounds: number,
-): Promise<Uint8Array> {
-  // Keyboards encode an é in different ways. Another keyboard must not lock the owner out.
-  const secret = utf8(passphrase.normalize('NFKC'))
-  const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
-  secret.fill(0)
-  const how = { name: 'PBKDF2', hash: 'SHA-256', salt, iterations: rounds }
-  return new Uint8Array(await subtle.deriveBits(how, imported, SIZES.aeadKey * 8))
 }

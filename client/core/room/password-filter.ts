@@ -1,0 +1,263 @@
+// Room passwords. The filter stands between a room's connection and its listener, and hides each
+// member until it has answered a challenge. A hidden member gets no link through this room.
+//
+// A newcomer enters if one earlier member proves the same password, or if no earlier member differs.
+// Until then it answers no challenge, so two newcomers with a wrong password cannot admit each other.
+// A client that has entered never leaves because of another member.
+
+import {
+  PASSWORD_NONCE_BYTES,
+  PASSWORD_SIGNAL,
+  passwordProof,
+  roomPasswordKey,
+} from '../../../protocol/core/crypto/room-password.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { DropReason } from '../../../protocol/core/drops.ts'
+import { WaypostError } from '../../../protocol/core/errors.ts'
+import { LINK_OVERHEAD_BYTES } from '../../../protocol/core/link/limits.ts'
+import {
+  CHALLENGE_RETRY_MAX_MS,
+  CHALLENGE_RETRY_MS,
+  OTHER_PROOFS_WAIT_MS,
+  PROOF_INTERVAL_MS,
+  PROOF_WAIT_MS,
+  UNPROVEN_BYTES_MAX,
+} from '../../../protocol/core/room-client/limits.ts'
+import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
+import { nowMs } from '../machine-runner.ts'
+import type { BroadcastOwner } from './broadcasts.ts'
+import type { RoomConnection, RoomListener } from './room-connection.ts'
+import { wrongPasswordError } from './room-error.ts'
+
+type Timer = ReturnType<typeof setTimeout>
+type Heard = Parameters<RoomListener['heard']>
+
+interface ProtectedRoom {
+  readonly password: unknown
+  readonly timeoutMs: number
+  readonly connection: RoomConnection
+  fail(error: unknown): void
+}
+
+interface PasswordCheck {
+  readonly member: KnownMember
+  /** The member was in the room before us. */
+  readonly isEarlier: boolean
+  readonly nonce: Uint8Array
+  state: 'asked' | 'verifying' | 'same' | 'different'
+  theirNonce?: Uint8Array
+  nextAnswerAtMs: number
+  retry?: Timer
+  /** Frames that came before the proof was verified. */
+  readonly held: Heard[]
+  heldBytes: number
+}
+
+/** Derives the key, installs the filter and joins. */
+export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwner): Promise<void> {
+  const { password, connection } = room
+  if (typeof password !== 'string' || password === '')
+    throw new TypeError('join: password must be a string that is not empty')
+  const subtle = crypto.subtle as unknown as Subtle | undefined
+  if (subtle === undefined)
+    throw new WaypostError('unsupported', 'room passwords need WebCrypto', {
+      hint: 'Serve the page over HTTPS.',
+    })
+  const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
+  if (connection.machine.state === 'ended') return
+  connection.listener = new PasswordFilter(room, owner, key)
+  connection.give({ kind: 'describe', metadata: Uint8Array.of(PASSWORD_MARK) })
+  await connection.start()
+}
+
+class PasswordFilter implements RoomListener {
+  readonly proven = new Set<KnownMember>()
+  readonly #room: ProtectedRoom
+  readonly #owner: BroadcastOwner
+  readonly #key: Uint8Array
+  readonly #listener: RoomListener
+  readonly #checks = new Map<KnownMember, PasswordCheck>()
+  readonly #deadlineMs: number
+  /** `accepted`: the password is right, and proofs of more members are expected. */
+  #state: 'connecting' | 'asking' | 'accepted' | 'inside' = 'connecting'
+  #proofTimer: Timer | undefined
+  #joinTimer: Timer | undefined
+
+  constructor(room: ProtectedRoom, owner: BroadcastOwner, key: Uint8Array) {
+    this.#room = room
+    this.#owner = owner
+    this.#key = key
+    this.#listener = room.connection.listener
+    this.#deadlineMs = nowMs() + room.timeoutMs
+  }
+
+  // ---- events of the connection ----------------------------------------------------------------
+
+  entered(): void {
+    for (const check of this.#checks.values()) this.#challenge(check)
+    if (this.#state === 'inside') return this.#listener.entered(true)
+    if (this.#state === 'connecting') this.#state = 'asking'
+    this.#joinTimer ??= setTimeout(() => {
+      const { name } = this.#room.connection
+      this.#room.fail(new WaypostError('timeout', `the members of '${name}' did not confirm the password`))
+    }, this.#deadlineMs - nowMs())
+    this.#waitForProofs(PROOF_WAIT_MS)
+    this.#decide()
+  }
+
+  interrupted(): void {
+    this.#listener.interrupted()
+  }
+
+  arrived(member: KnownMember): void {
+    const check: PasswordCheck = {
+      member,
+      isEarlier: this.#state === 'connecting',
+      nonce: this.#owner.parts.suite.random(PASSWORD_NONCE_BYTES),
+      state: member.metadata[0] === PASSWORD_MARK ? 'asked' : 'different',
+      nextAnswerAtMs: 0,
+      held: [],
+      heldBytes: 0,
+    }
+    this.#checks.set(member, check)
+    this.#challenge(check)
+  }
+
+  departed(member: KnownMember): void {
+    clearTimeout(this.#checks.get(member)?.retry)
+    this.#checks.delete(member)
+    if (this.proven.delete(member)) this.#listener.departed(member)
+    this.#decide()
+  }
+
+  described(member: KnownMember): void {
+    if (this.proven.has(member)) this.#listener.described(member)
+  }
+
+  returned(member: KnownMember): void {
+    if (this.proven.has(member)) this.#listener.returned(member)
+    else this.#challenge(this.#checks.get(member))
+  }
+
+  heard(...[as, from, payload]: Heard): void {
+    const check = this.#checks.get(from)
+    if (check === undefined) return this.dropped('unknown-peer')
+    const signal = as === 'signal' ? payload[0] : undefined
+    if (signal === PASSWORD_SIGNAL.challenge) return this.#receiveChallenge(check, payload.slice(1))
+    if (signal === PASSWORD_SIGNAL.proof) return void this.#verify(check, payload.slice(1))
+    if (this.proven.has(from)) return this.#listener.heard(as, from, payload)
+    check.heldBytes += payload.length + LINK_OVERHEAD_BYTES
+    if (check.state === 'different' || check.heldBytes > UNPROVEN_BYTES_MAX) this.dropped('not-a-member')
+    else check.held.push([as, from, payload.slice()])
+  }
+
+  dropped(reason: DropReason): void {
+    this.#listener.dropped(reason)
+  }
+
+  ended(...end: Parameters<RoomListener['ended']>): void {
+    this.#stopTimers()
+    this.#listener.ended(...end)
+  }
+
+  // ---- challenges and proofs -------------------------------------------------------------------
+
+  /** Repeats the challenge until a proof comes, because a room may lose signals. */
+  #challenge(check: PasswordCheck | undefined, retryMs = CHALLENGE_RETRY_MS): void {
+    if (check?.state !== 'asked') return
+    clearTimeout(check.retry)
+    check.retry = setTimeout(
+      () => this.#challenge(check, Math.min(2 * retryMs, CHALLENGE_RETRY_MAX_MS)),
+      retryMs,
+    )
+    this.#send(check.member, PASSWORD_SIGNAL.challenge, check.nonce)
+  }
+
+  #receiveChallenge(check: PasswordCheck, nonce: Uint8Array): void {
+    if (nonce.length !== PASSWORD_NONCE_BYTES) return this.dropped('malformed')
+    if (nowMs() < check.nextAnswerAtMs) return this.dropped('rate-limited')
+    check.nextAnswerAtMs = nowMs() + PROOF_INTERVAL_MS
+    const isNew = check.theirNonce === undefined || !equalBytes(check.theirNonce, nonce)
+    check.theirNonce = nonce
+    if (this.#state !== 'accepted' && this.#state !== 'inside') return
+    void this.#answer(check)
+    if (!isNew || check.state !== 'different') return
+    // The tab may have joined again with another password, before the edge saw it leave.
+    check.state = 'asked'
+    this.#challenge(check)
+  }
+
+  async #answer({ member, theirNonce }: PasswordCheck): Promise<void> {
+    if (theirNonce === undefined) return
+    const { suite, identity } = this.#owner.parts
+    const proof = await passwordProof(suite.hash, this.#key, identity, member, theirNonce)
+    this.#send(member, PASSWORD_SIGNAL.proof, proof)
+  }
+
+  async #verify(check: PasswordCheck, proof: Uint8Array): Promise<void> {
+    if (check.state !== 'asked') return
+    check.state = 'verifying'
+    const { member, nonce } = check
+    const { suite, identity } = this.#owner.parts
+    const expected = await passwordProof(suite.hash, this.#key, member, identity, nonce)
+    // Compares hashes, so that the duration reveals nothing about the expected proof.
+    const isSame = equalBytes(await suite.hash.sha256(expected), await suite.hash.sha256(proof))
+    if (!this.#checks.has(member)) return
+    check.state = isSame ? 'same' : 'different'
+    if (!isSame) this.dropped('mac')
+    else if (this.#state === 'inside') this.#show(check)
+    else this.#accept()
+    this.#decide()
+  }
+
+  #send({ connectionId: to }: KnownMember, signal: number, bytes: Uint8Array): void {
+    const { connection } = this.#room
+    if (connection.machine.canReach(to))
+      connection.give({ kind: 'signal', to, payload: Uint8Array.of(signal, ...bytes) })
+  }
+
+  // ---- entering --------------------------------------------------------------------------------
+
+  #accept(): void {
+    if (this.#state !== 'asking') return
+    this.#state = 'accepted'
+    this.#waitForProofs(OTHER_PROOFS_WAIT_MS)
+    for (const check of this.#checks.values()) void this.#answer(check)
+  }
+
+  #waitForProofs(ms: number): void {
+    clearTimeout(this.#proofTimer)
+    this.#proofTimer = setTimeout(() => this.#decide(true), ms)
+  }
+
+  /** Waits for all earlier members, so that a fast attacker cannot refuse an honest newcomer. */
+  #decide(isOverdue = false): void {
+    const { machine, name } = this.#room.connection
+    if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined') return
+    const checks = [...this.#checks.values()]
+    const earlier = new Set(checks.filter(({ isEarlier }) => isEarlier).map(({ state }) => state))
+    if (!isOverdue && (earlier.has('asked') || earlier.has('verifying'))) return
+    if (this.#state === 'asking' && earlier.has('different')) return this.#room.fail(wrongPasswordError(name))
+    this.#accept()
+    this.#state = 'inside'
+    this.#stopTimers()
+    for (const check of checks) if (check.state === 'same') this.#show(check)
+    this.#listener.entered(false)
+  }
+
+  #show({ member, held }: PasswordCheck): void {
+    // Links are found by session. In another room, the edge may have given this one to its own peer.
+    const link = this.#owner.links.all.get(member.connectionId)
+    if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
+    this.proven.add(member)
+    this.#listener.arrived(member)
+    for (const frame of held.splice(0)) this.#listener.heard(...frame)
+  }
+
+  #stopTimers(): void {
+    clearTimeout(this.#proofTimer)
+    clearTimeout(this.#joinTimer)
+  }
+}

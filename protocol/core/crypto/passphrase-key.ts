@@ -1,0 +1,23 @@
+// Derives a key from text that a person types: the passphrase of an identity, or the password of a room.
+
+import { utf8 } from '../wire/bytes.ts'
+import type { Subtle } from './subtle-crypto.ts'
+import { SIZES } from './suite.ts'
+
+/**
+ * Derives a key with PBKDF2. A memory-hard function would cost a guesser more, but platforms have none, and in JavaScript it would slow
+ * down the owner most.
+ */
+export async function passphraseKey(
+  subtle: Subtle,
+  passphrase: string,
+  salt: Uint8Array,
+  rounds: number,
+): Promise<Uint8Array> {
+  // Keyboards encode an é in different ways. Another keyboard must not lock the owner out.
+  const secret = utf8(passphrase.normalize('NFKC'))
+  const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
+  secret.fill(0)
+  const how = { name: 'PBKDF2', hash: 'SHA-256', salt, iterations: rounds }
+  return new Uint8Array(await subtle.deriveBits(how, imported, SIZES.aeadKey * 8))
+}

@@ -1,0 +1,206 @@
+// Room passwords, and peers that the application never met, between Node clients and a real edge.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { clientOf } from '../../../client/core/waypost.ts'
+import type { Room, Waypost } from '../../../client/index.ts'
+import { PASSWORD_SIGNAL } from '../../../protocol/core/crypto/room-password.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
+import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { NodeMember, newJoin } from '../../support/node-member.ts'
+
+const password = 'correct horse'
+const SLOW = { timeout: 30_000 }
+const attackers: NodeMember[] = []
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+}, 90_000)
+afterEach(() => {
+  for (const { socket } of attackers.splice(0)) socket.close()
+})
+afterAll(() => edge.stop())
+
+async function enter(roomName: string, name: string) {
+  const waypost = await openClient(edge.url)
+  return { waypost, room: await waypost.join(roomName, { password, presence: { name } }) }
+}
+
+const sees = (room: Room, names: readonly string[]) =>
+  expect.poll(() => room.peers.map(({ presence }) => presence.name).sort(), SLOW).toEqual(names)
+
+const drops = (waypost: Waypost, reason: string) =>
+  expect.poll(() => clientOf(waypost).drops.of(reason), SLOW)
+
+function inboxOf(owner: Pick<Waypost, 'channel'>): unknown[] {
+  const inbox: unknown[] = []
+  owner.channel('chat').on('message', (message) => void inbox.push(message))
+  return inbox
+}
+
+/** Joins as a member that claims to have the password. */
+async function attack(room: string) {
+  const member = await NodeMember.join(edge.url, room, {
+    ...newJoin(),
+    metadata: Uint8Array.of(PASSWORD_MARK),
+  })
+  attackers.push(member)
+  await member.next('roster')
+  return member
+}
+
+async function nextSignal(member: NodeMember, kind: keyof typeof PASSWORD_SIGNAL) {
+  for (;;) {
+    const signal = await member.next('signal')
+    if (signal.payload[0] === PASSWORD_SIGNAL[kind]) return signal
+  }
+}
+
+describe('room passwords', { timeout: 90_000 }, () => {
+  it('password: a peer with another one or none is refused, and then enters with the right one', async () => {
+    const name = newRoom()
+    const ada = await enter(name, 'Ada')
+    const inbox = inboxOf(ada.room)
+    const bob = await openClient(edge.url)
+    expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
+    expect(await codeOf(bob.join(name))).toBe('wrong-password')
+    expect(clientOf(ada.waypost).links.all.size).toBe(0)
+    const room = await bob.join(name, { password, presence: { name: 'Bob' } })
+    await room.channel('chat').send('hello')
+    await sees(ada.room, ['Bob'])
+    await sees(room, ['Ada'])
+    await expect.poll(() => inbox).toEqual(['hello'])
+    expect(await bob.join(name, { password })).toBe(room)
+    expect(await codeOf(bob.join(name, { password: 'wrong' }))).toBe('wrong-password')
+    await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
+  })
+
+  it('password: cannot lock an open room', async () => {
+    const { name } = await openRoom(edge.url, [{}])
+    const bob = await openClient(edge.url)
+    expect(await codeOf(bob.join(name, { password }))).toBe('wrong-password')
+    await attack(name)
+    expect(await codeOf(bob.join(name))).toBe('none')
+  })
+
+  it('password: only one wins when peers join at the same time', async () => {
+    const name = newRoom()
+    const clients = await Promise.all([0, 1, 2, 3].map(() => openClient(edge.url)))
+    const codes = await Promise.all(
+      clients.map((each, i) => codeOf(each.join(name, { password: `${i % 2}` }))),
+    )
+    expect(codes.slice(0, 2)).toEqual(codes.slice(2))
+    expect(codes.slice(2).sort()).toEqual(['none', 'wrong-password'])
+  })
+
+  it.each(['reflected', 'copied'])(
+    'password: a %s proof gets no link, and keeps no newcomer out',
+    async (how) => {
+      const name = newRoom()
+      const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
+      const eve = await attack(name)
+      const first = await nextSignal(eve, 'challenge')
+      let other = first
+      while (how === 'copied' && other.address === first.address) other = await nextSignal(eve, 'challenge')
+      eve.send({ ...first, address: other.address })
+      const proof = await nextSignal(eve, 'proof')
+      eve.send({ ...proof, address: first.address })
+      await expect
+        .poll(() => members.some(({ waypost }) => clientOf(waypost).drops.of('mac') > 0), SLOW)
+        .toBe(true)
+      const entering = enter(name, 'Cy')
+      eve.send({ ...proof, address: (await eve.next('joined')).member.address })
+      const cy = await entering
+      await sees(cy.room, ['Ada', 'Bob'])
+      await drops(cy.waypost, 'mac').toBe(1)
+      for (const { waypost } of [...members, cy]) expect(clientOf(waypost).links.all.size).toBe(2)
+      expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
+    },
+  )
+
+  it('password: a silent member makes join time out after timeoutMs', async () => {
+    const name = newRoom()
+    await attack(name)
+    const waypost = await openClient(edge.url)
+    await waypost.join(newRoom())
+    expect(await codeOf(waypost.join(name, { password, timeoutMs: 4_000 }))).toBe('timeout')
+  })
+
+  it('password: a link through another room carries nothing of the protected room', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+    const [ada, eve] = clients as [Waypost, Waypost]
+    const name = newRoom()
+    const room = await ada.join(name, { password, presence: { name: 'Ada' } })
+    // A member without the mark makes Eve's client stay in the room.
+    attackers.push(await NodeMember.join(edge.url, name))
+    await attackers.at(-1)!.next('roster')
+    const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
+    const inboxes = [inboxOf(room), inboxOf(evesRoom)]
+    await evesRoom.channel('chat').send('forged', { to: ada.id })
+    await room.channel('chat').send('secret')
+    rooms[0]!.channel('ping').on('message', () => 'pong')
+    await rooms[1]!.channel('ping').request('', { to: ada.id })
+    expect(inboxes).toEqual([[], []])
+    expect(room.peers).toEqual([])
+    expect(evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
+  })
+
+  it('password: a peer that the edge gave the session of a member does not take its place', async () => {
+    const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
+    const ada = clients[0]!
+    const name = newRoom()
+    const bob = await enter(name, 'Bob')
+    const { session, connectionId } = clientOf(bob.waypost).parts.identity
+    const { connection, members } = clientOf(ada).rooms.get(lobby)!
+    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    expect((await ada.join(name, { password })).peers).toEqual([])
+    await drops(ada, 'wrong-peer').toBe(1)
+  })
+
+  it('password: a large room has presence and broadcasts, and refuses a peer without it', async () => {
+    const name = newRoom()
+    const names = [...'abcdefghijklmnopqrstuvwxyz'].slice(0, SMALL_ROOM_PEERS_MAX)
+    const inboxes: unknown[][] = []
+    for (const each of names) inboxes.push(inboxOf((await enter(name, each)).room))
+    const { room } = await enter(name, 'last')
+    await sees(room, names)
+    await room.channel('chat').send('all')
+    await expect.poll(() => inboxes, SLOW).toEqual(names.map(() => ['all']))
+    expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
+  })
+
+  it('password: members stay together over a restart of the edge', async () => {
+    const name = newRoom()
+    const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
+    await sees(ada.room, ['Bob'])
+    await edge.restart({})
+    await expect.poll(() => [ada.room.state, bob.room.state], SLOW).toEqual(['joined', 'joined'])
+    bob.room.updatePresence({ name: 'Bobby' })
+    await sees(ada.room, ['Bobby'])
+    expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
+  })
+})
+
+it('a peer that only a feature met delivers no message, broadcast or stream to the application', async () => {
+  const name = newRoom()
+  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
+  const inbox = inboxOf(ada)
+  ada.channel('chat').on('stream', () => void inbox.push('stream'))
+  await clientOf(ada).joinHidden(name).wait()
+  await eve.join(name)
+  await eve.channel('chat').send('hello', { to: ada.id })
+  await drops(ada, 'stranger').toBe(1)
+  await clientOf(eve)
+    .rooms.get(name)!
+    .broadcast(encodeCbor(['', 'chat'], 'message'))
+  await drops(ada, 'stranger').toBe(2)
+  const reading = eve
+    .channel('chat')
+    .open({ to: ada.id })
+    .then(({ readable }) => readable.getReader().read())
+  expect(await codeOf(reading)).toBe('reset')
+  expect(inbox).toEqual([])
+})
