@@ -134,6 +134,8 @@ export interface TopologyLink {
 export interface Topology {
   readonly atMs: number
   readonly truncated: boolean
+  /** The edge shows its peers only with the admin token. */
+  readonly restricted: boolean
   readonly peers: readonly TopologyPeer[]
   readonly rooms: readonly TopologyRoom[]
   readonly links: readonly TopologyLink[]
@@ -164,8 +166,8 @@ export function readTopology(body: Json): Topology | undefined {
     if (one === other || peers[one] === undefined || peers[other] === undefined) return []
     return [{ a: one, b: other, path: path === 'direct' ? 'direct' : 'relay', rttMs: numberOrNull(rttMs) }]
   })
-  const isTruncated = body.truncated === true
-  return inOrder({ atMs: numberOr(body.atMs, Date.now()), truncated: isTruncated, peers, rooms, links })
+  const [truncated, restricted] = [body.truncated === true, body.restricted === true]
+  return inOrder({ atMs: numberOr(body.atMs, Date.now()), truncated, restricted, peers, rooms, links })
 }
 
 /** The edge may name the same peers in another order each time. Here they have one, so that nothing moves but for a reason. */

@@ -10,6 +10,9 @@ import { GraphView } from './graph/graph-view.ts'
 import { PeerDetails } from './peer-details.ts'
 import { NetworkPeerList } from './peer-list.ts'
 
+const NO_PEERS = 'There are no peers in this network. Open the page “Try it” in another tab to add one.'
+const RESTRICTED = 'Peers and their links need the admin token. Type it in on the page Administration.'
+
 export class GraphPanel {
   readonly element: HTMLElement
   readonly #view: GraphView
@@ -18,11 +21,7 @@ export class GraphPanel {
   readonly #legend = make('ul', { class: 'legend', 'aria-label': 'Regions' })
   readonly #summary = make('p', { class: 'graph-summary', id: 'graph-summary' }, 'Asking who is here…')
   readonly #problem = make('p', { class: 'problem', role: 'status' })
-  readonly #empty = make(
-    'p',
-    { class: 'graph-empty empty' },
-    'There are no peers in this network. Open the page “Try it” in another tab to add one.',
-  )
+  readonly #empty = make('p', { class: 'graph-empty empty' })
 
   constructor() {
     const listener = {
@@ -55,14 +54,17 @@ export class GraphPanel {
   }
 
   update(network: string, topology: Topology): void {
-    const { peers, rooms, links, truncated } = topology
+    const { peers, rooms, links, truncated, restricted } = topology
     setText(this.#problem, truncated ? 'There are more peers than are shown here.' : '')
+    setText(this.#empty, restricted ? RESTRICTED : NO_PEERS)
     this.#empty.hidden = peers.length > 0
     const direct = links.filter(({ path }) => path === 'direct').length
     setText(
       this.#summary,
-      `${counted(peers.length, 'peer')} in ${counted(rooms.length, 'room')}, ${counted(links.length, 'link')}: ` +
-        `${count(direct)} direct, ${count(links.length - direct)} by the relay.`,
+      restricted
+        ? ''
+        : `${counted(peers.length, 'peer')} in ${counted(rooms.length, 'room')}, ${counted(links.length, 'link')}: ` +
+            `${count(direct)} direct, ${count(links.length - direct)} by the relay.`,
     )
     this.#showLegend(topology)
     this.#view.show(topology)

@@ -10,7 +10,6 @@ import {
   LISTING_UNTIL_MS_MAX,
 } from '../../protocol/blacklist/limits.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { ADMIN_GUESSES_BURST } from '../../protocol/core/rate-limit/request-limits.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
@@ -19,7 +18,7 @@ import { deployedWith, roomObject } from '../core/rooms.edge.ts'
 import { ask, newPeer as newIdentity, putValue, randomBytes } from '../dht/http.edge.ts'
 import { newOwner } from '../mail/participants.ts'
 import { MailSocket } from '../mail/socket.edge.ts'
-import { ADMIN, administered, asAdmin } from '../support/edge/admin.ts'
+import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../support/edge/admin.ts'
 import { joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../support/edge/socket.ts'
 import { offerOf, passFor } from '../support/passes.ts'
 import { listingOf, lists, unlists } from './listings.edge.ts'
@@ -223,16 +222,15 @@ describe('admin routes', () => {
     })
   })
 
-  it('admin token: is refused for a while after ten wrong guesses', () =>
+  it('admin token: works from an address that also sends wrong tokens', () =>
     administered(async () => {
       const from = { 'CF-Connecting-IP': '198.51.100.7' }
       const guess = (token: string) =>
         asAdmin('GET', '/network/audit', undefined, { ...from, Authorization: `Bearer ${token}` })
-      for (let n = 0; n < ADMIN_GUESSES_BURST; n++) expect((await guess(`${n}`)).status).toBe(403)
-      const { status, body } = await guess('one-more')
-      expect([status, body.error.code]).toEqual([429, 'rate-limited'])
-      expect(body.error.retryAfterMs).toBeGreaterThan(0)
-      expect((await asAdmin('GET', '/network/audit')).status).toBe(200)
+      for (let n = 0; n < 15; n++) {
+        expect((await guess(`${n}`)).status).toBe(403)
+        expect((await guess(ADMIN_TOKEN)).status).toBe(200)
+      }
     }))
 
   it('audit log: records each listing and removal with its time and note', () =>

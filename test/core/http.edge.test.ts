@@ -70,9 +70,7 @@ describe('GET /v1/bootstrap', () => {
   })
 
   it('GET /v1/bootstrap: lists the ICE servers of the deployment, or a public STUN server', async () => {
-    const servers = [
-      { urls: ['turn:turn.example:3478', 'turns:turn.example'], username: 'u', credential: 'c' },
-    ]
+    const servers = [{ urls: ['stun:stun.example:3478', 'stuns:stun.example'] }]
     await deployedWith({ ICE_SERVERS: JSON.stringify(servers) }, async () => {
       expect((await ask('/v1/bootstrap')).body.iceServers).toEqual(servers)
     })

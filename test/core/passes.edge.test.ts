@@ -18,7 +18,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { bidForPass } from '../support/passes.ts'
-import { deployedWith } from './rooms.edge.ts'
+import { askWith, deployedWith } from './rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
@@ -240,4 +240,43 @@ describe('cost of a pass', () => {
     // for the proof of work, 0.15 ms for the signature.
     expect(times.stamp + times.signature).toBeLessThan(10)
   })
+})
+
+describe('origins of the edge', () => {
+  it('POST /v1/passes: a proxy under another name gets no pass with the request of its visitor', () =>
+    deployedWith({ STAMP_BITS: 0 }, async () => {
+      const [proxy, own] = ['http://proxy.example.com', 'http://localhost:8787']
+      const signed = await deployedWith({ EDGE_ORIGINS: proxy }, async () =>
+        requestOn(await challengeOf('demo', proxy), 'demo', proxy),
+      )
+      await expectRefusal(post(signed, 'demo', proxy), 403, 'host-denied')
+      await expectRefusal(post(signed, 'demo', own), 403, 'foreign')
+      const honest = await requestOn(await challengeOf('demo', own), 'demo', own)
+      expect((await post(honest, 'demo', own)).status).toBe(200)
+    }))
+
+  const CLOUDFLARE = { colo: 'AMS' }
+  const LISTED = 'https://edge.example.com'
+  it.each([
+    ['http://[::1]:8787', '', {}, 200],
+    ['http://192.168.1.7:5173', '', {}, 200],
+    ['http://198.51.100.10:8787', '', {}, 200],
+    ['http://laptop.local:5173', '', {}, 200],
+    ['https://app.example.com', '', CLOUDFLARE, 200],
+    ['http://app.example.com', '', CLOUDFLARE, 403],
+    ['https://app.example.com', '', {}, 403],
+    ['http://10.0.0.1.example.com', '', {}, 403],
+    ['http://localhost.example.com', '', {}, 403],
+    ['http://172.32.0.1', '', {}, 403],
+    ['http://[2001:db8::1]', '', {}, 403],
+    [LISTED, LISTED, {}, 200],
+    ['http://localhost:8787', LISTED, {}, 200],
+    ['http://192.168.1.7:5173', LISTED, {}, 403],
+    ['https://app.example.com', LISTED, CLOUDFLARE, 403],
+  ])(
+    'edge: at %s, with EDGE_ORIGINS "%s" and platform data %j, answers %i',
+    async (origin, EDGE_ORIGINS, cf, status) => {
+      expect((await askWith({ EDGE_ORIGINS }, `${origin}/v1/bootstrap`, { cf })).status).toBe(status)
+    },
+  )
 })

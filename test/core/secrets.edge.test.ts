@@ -38,7 +38,8 @@ it('responses and log lines: never contain a secret, a token or a pass', () =>
           } as never)
           said.push(JSON.stringify([...response.headers]))
           // An event stream never ends.
-          if (response.headers.get('Content-Type') === 'text/event-stream') await response.body?.cancel()
+          if (response.headers.get('Content-Type')?.startsWith('text/event-stream'))
+            await response.body?.cancel()
           else said.push(await response.text())
         }
         const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': `waypost.1, ${token}` }

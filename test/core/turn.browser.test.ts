@@ -151,6 +151,13 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
+  it('client: gets a TURN server of ICE_SERVERS with its pass, and connects through it', async () => {
+    const server = await coturnServer([turn.url], TURN_SECRET, new Uint8Array(32), Date.now() + 600_000)
+    const { alice, bob, asked } = await meet({ ICE_SERVERS: JSON.stringify([server]) })
+    await areLinked(alice, bob, 'direct')
+    expect(asked()).toBe(2)
+  })
+
   it('refused credentials: the peers use the relay', async () => {
     const before = turn.log.length
     const { alice, bob, asked } = await meet({ ...vars(), TURN_SECRET: 'not-the-one-of-the-server' })

@@ -45,6 +45,21 @@ describe('GET /v1/turn', () => {
     expect((await bootstrap()).body).not.toHaveProperty('turn')
   })
 
+  it('TURN servers in ICE_SERVERS: are given only to a peer with a pass', async () => {
+    const login = { username: 'user', credential: 'password' }
+    const servers = [
+      STUN,
+      { urls: 'turns:turn.example', ...login },
+      { urls: ['stun:both.example', 'turn:both.example'], ...login },
+    ]
+    await deployedWith({ ICE_SERVERS: JSON.stringify(servers) }, async () => {
+      const { iceServers, turn } = (await bootstrap()).body
+      expect([iceServers, turn]).toEqual([[STUN, { urls: ['stun:both.example'] }], true])
+      expect((await plainly('/v1/turn')).status).toBe(401)
+      expect((await ask()).body.iceServers).toEqual(servers)
+    })
+  })
+
   it('GET /v1/turn: gives credentials that coturn accepts, with the lifetime that is set and without the peer id', async () => {
     await deployedWith({ ...COTURN, TURN_LIFETIME_MS: '60000' }, async () => {
       const subject = someone()

@@ -4,7 +4,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { connect, type Waypost } from '../../client/index.ts'
 import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
@@ -84,6 +84,18 @@ describe('network page', () => {
     await other.close()
     await tab.says('.graph-summary', /^1 peer in 1 room,/)
     await tab.says('.details', 'This peer has left')
+  })
+
+  it('network page: asks for the admin token if the edge shows only totals, and then shows the peers', async () => {
+    const closed = await startEdgeWithDashboard({ ...VARS, NETWORK_VIEW: 'admin' })
+    onTestFinished(() => closed.stop())
+    const tab = await open('#network', closed.url)
+    await tab.says('.graph-empty', 'need the admin token')
+    await tab.page.goto(`${closed.url}/#admin`)
+    await tab.givesToken(ADMIN_TOKEN)
+    await tab.find('#admin-token').waitFor({ state: 'hidden' })
+    await tab.page.goto(`${closed.url}/#network`)
+    await tab.says('.graph-summary', /^\d+ peers? in/)
   })
 
   it('network page: refuses an invalid network name, and opens another network', async () => {

@@ -98,11 +98,13 @@ describe('a network with reports', () => {
       await member.welcomed()
       await eventually(async () => {
         report(member)
-        expect((await topology(network)).peers).toHaveLength(1)
+        expect((await topology(network, '', asAdmin)).peers).toHaveLength(1)
       })
       member.close()
       await member.closing()
-      await eventually(async () => expect(await topology(network)).toMatchObject({ peers: [], rooms: [] }))
+      await eventually(async () =>
+        expect(await topology(network, '', asAdmin)).toMatchObject({ peers: [], rooms: [] }),
+      )
     })
   })
 
@@ -140,7 +142,7 @@ describe('eviction and storage', () => {
       const linked = () =>
         eventually(async () => {
           say()
-          expect((await topology(network)).links).toHaveLength(1)
+          expect((await topology(network, '', asAdmin)).links).toHaveLength(1)
         })
       await linked()
       await evictDurableObject(roomObject('lobby', network))
@@ -155,11 +157,11 @@ describe('eviction and storage', () => {
       const known = () =>
         eventually(async () => {
           say()
-          expect((await topology(network)).peers).toHaveLength(2)
+          expect((await topology(network, '', asAdmin)).peers).toHaveLength(2)
         })
       await known()
       await evictDurableObject(registryOf('lobby', network))
-      expect((await topology(network)).peers).toEqual([])
+      expect((await topology(network, '', asAdmin)).peers).toEqual([])
       await known()
     })
   })
@@ -190,7 +192,7 @@ describe('eviction and storage', () => {
       const { say } = await pair(network)
       await eventually(async () => {
         say()
-        expect((await topology(network)).links).toHaveLength(1)
+        expect((await topology(network, '', asAdmin)).links).toHaveLength(1)
       })
       const rowsOf = (stub: DurableObjectStub) =>
         runInDurableObject(stub, (_, { storage }) =>
@@ -230,7 +232,7 @@ describe('a hostile member', () => {
         report(liar, { links: [linkTo(second, true, 1), linkTo(address, true, 1), linkTo(12_345, true, 1)] })
         report(b)
         report(a)
-        const { links } = await topology(network)
+        const { links } = await topology(network, '', asAdmin)
         expect(links).toMatchObject([{ path: 'direct', oneSided: true }])
       })
       expect(await health(network)).toMatchObject({ links: { direct: 0, relay: 0, oneSided: 1 } })

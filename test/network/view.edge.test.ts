@@ -1,13 +1,12 @@
 // The routes that show a network: what a reader may see, how long an answer gets, and the event stream.
 
 import { env } from 'cloudflare:workers'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { registryObjectName } from '../../protocol/core/registries.ts'
-import { TOPOLOGY_LINKS_MAX } from '../../protocol/network/limits.ts'
+import { TOPOLOGY_LINKS_MAX, WATCH_FOR_MS } from '../../protocol/network/limits.ts'
 import { registryOfRoom } from '../../protocol/network/room-summary.ts'
 import type { Env, Namespace } from '../../workers/core/feature.ts'
-import { namesFor } from '../../workers/network/pseudonyms.ts'
 import type { RegistryStub } from '../../workers/network/registries.ts'
 import { Shared } from '../../workers/network/response-cache.ts'
 import { askWith } from '../core/rooms.edge.ts'
@@ -17,31 +16,27 @@ import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network
 import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
 const bindings = env as unknown as Env & { readonly REGISTRIES: Namespace<RegistryStub> }
-const DAY_MS = 86_400_000
 
 /** Returns a function that sends requests to an edge. `before` can replace each registry of that edge. */
 function edgeWith(before: (name: string, registry: RegistryStub) => RegistryStub) {
   const getByName = (name: string) => before(name, bindings.REGISTRIES.getByName(name))
-  return (path: string) => askWith({ REGISTRIES: { getByName } }, `${ORIGIN}${path}`)
+  return (path: string) => askWith({ REGISTRIES: { getByName }, NETWORK_VIEW: 'open' }, `${ORIGIN}${path}`)
 }
 
 const bodyOf = async (answer: Promise<Response>) => (await (await answer).json()) as Record<string, unknown>
 
 describe('without the admin token', () => {
-  it('network view: replaces ids with pseudonyms, hides room names, and finds no peer by its id', async () => {
+  it('network view: shows totals, and no peer, room or link', async () => {
     await watched(async () => {
       const network = 'private'
       await tell(network, summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }))
       const text = JSON.stringify([await topology(network), await health(network)])
       for (const number of [1, 2]) expect(text).not.toContain(peerIdText(idOf(number)))
       expect(text).not.toContain('secret')
-      const { peers, rooms, links } = await topology(network)
-      for (const { id } of peers) expect(id).toMatch(/^[0-9a-f]{16}$/)
-      expect([peers.length, rooms, links.length]).toEqual([
-        2,
-        [{ id: 0, name: null, members: 2, region: 'unknown' }],
-        1,
-      ])
+      expect(await topology(network)).toMatchObject({ peers: [], rooms: [], links: [], restricted: true })
+      expect(await health(network)).toMatchObject({ peers: 2, rooms: 1 })
+      const { peers, rooms, links } = await topology(network, '', asAdmin)
+      expect([peers.length, rooms[0]?.name, links.length]).toEqual([2, 'our secret room', 1])
       const path = `/network/peer/${peerIdText(idOf(1))}?network=${network}`
       expect((await ask(path)).body.error.code).toBe('admin-missing')
       expect((await ask(path, asAdmin)).status).toBe(200)
@@ -49,20 +44,6 @@ describe('without the admin token', () => {
       for (const each of [path, `/network/topology?network=${network}`, `/network/events?network=${network}`])
         expect((await ask(each, wrong)).body.error.code).toBe('admin-wrong')
     })
-  })
-
-  it('pseudonyms: change with the day, the network and the secret', async () => {
-    const nowMs = 20_000 * DAY_MS
-    const nameOf = async (network: string, atMs: number, deployed: Env = bindings) =>
-      (await namesFor(deployed, network, false, atMs))(idOf(1))
-    const one = await nameOf('a', nowMs)
-    expect(await nameOf('a', nowMs + DAY_MS - 1)).toBe(one)
-    const others = await Promise.all([
-      nameOf('a', nowMs + DAY_MS),
-      nameOf('b', nowMs),
-      nameOf('a', nowMs, { ...bindings, PASS_SECRET: 'c'.repeat(43) }),
-    ])
-    expect(new Set([one, ...others]).size).toBe(4)
   })
 
   it('network view: shows ids and room names if the network is open', async () => {
@@ -99,7 +80,10 @@ describe('a large network', () => {
       const all = summaryOf({ room: 'all', members: Array.from({ length: 1_000 }, (_, at) => at) })
       await Promise.all([...rooms, all].map((summary) => tell(network, summary)))
       const fromMs = performance.now()
-      const response = await fetchDescribed(`${ORIGIN}/network/topology?network=${network}&limit=2000`)
+      const response = await fetchDescribed(
+        `${ORIGIN}/network/topology?network=${network}&limit=2000`,
+        asAdmin,
+      )
       const text = await response.text()
       const tookMs = performance.now() - fromMs
       const { peers, links: shown, rooms: named, truncated } = JSON.parse(text)
@@ -107,7 +91,7 @@ describe('a large network', () => {
       expect(text.length).toBeLessThan(1_000_000)
       expect(tookMs).toBeLessThan(10_000)
       expect(await health(network)).toMatchObject({ peers: 1_000, rooms: 11, links: { direct: 12_000 } })
-      const less = await topology(network, '&limit=50')
+      const less = await topology(network, '&limit=50', asAdmin)
       expect([less.peers.length, less.truncated]).toEqual([50, true])
       expect(less.links.every(({ a, b }) => a < 50 && b < 50)).toBe(true)
       console.info(
@@ -165,6 +149,8 @@ class Events {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>
   readonly #decoder = new TextDecoder()
   #text = ''
+  /** The names of all events that were read or skipped. */
+  readonly names = new Set<string>()
 
   constructor(stream: ReadableStream<Uint8Array>) {
     this.#reader = stream.getReader()
@@ -176,6 +162,7 @@ class Events {
       const end = this.#text.indexOf('\n\n')
       const block = this.#text.slice(0, Math.max(0, end))
       if (end >= 0) this.#text = this.#text.slice(end + 2)
+      for (const [, each = ''] of block.matchAll(/^event: (.*)$/gm)) this.names.add(each)
       if (block.includes(`event: ${name}\n`)) return JSON.parse(/^data: (.*)$/m.exec(block)?.[1] ?? '')
       if (end >= 0) continue
       const { value, done } = await this.#reader.read()
@@ -225,17 +212,41 @@ describe('GET /network/events', () => {
     )
   })
 
-  it('network events: have pseudonyms and no blacklist entries without the admin token', async () => {
-    await watched(async () => {
-      const network = 'quiet-events'
-      await tell(network, summaryOf({ room: 'lobby', members: [1] }))
-      const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`)
-      const events = new Events(response.body as ReadableStream<Uint8Array>)
-      await events.next('health')
-      await tell(network, summaryOf({ room: 'annex', members: [2] }))
-      expect((await events.next('peer-joined')).id).toMatch(/^[0-9a-f]{16}$/)
-      await events.cancel()
-    })
+  it('network events: have only totals without the admin token', async () => {
+    await watched(
+      async () => {
+        const network = 'quiet-events'
+        await tell(network, summaryOf({ room: 'lobby', members: [1] }))
+        const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`)
+        const events = new Events(response.body as ReadableStream<Uint8Array>)
+        await events.next('health')
+        const annex = summaryOf({ room: 'annex', members: [2], counts: { refused: { flooding: 3 } } })
+        await tell(network, { ...annex, fromMs: Date.now() - 10, atMs: Date.now() })
+        // Refusals are the last event of a change.
+        await events.next('refusals')
+        expect([...events.names]).toEqual(['health', 'refusals'])
+        await events.cancel()
+      },
+      { REPORT_EVERY_MS: 8_000 },
+    )
+  })
+
+  it('network events: count as sockets of their address, while they are new and while they are open', async () => {
+    const open = (from: string) =>
+      askWith({ RATE_CONNECTIONS: 2 }, `${ORIGIN}/network/events`, { headers: { 'CF-Connecting-IP': from } })
+    const attack = () => open('203.0.113.1')
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    onTestFinished(() => clock.mockRestore())
+    const advance = (ms: number) => clock.mockReturnValue(Date.now() + ms)
+    for (const closed of [await attack(), await attack()]) await closed.body?.cancel()
+    expect((await attack()).status).toBe(429)
+    advance(61_000)
+    const held = [await attack(), await attack()]
+    advance(61_000)
+    expect([...held, await attack()].map(({ status }) => status)).toEqual([200, 200, 429])
+    expect((await open('203.0.113.2')).status).toBe(200)
+    advance(WATCH_FOR_MS)
+    expect((await attack()).status).toBe(200)
   })
 
   it('network events: ask no registry before the client reads, or after it disconnects', async () => {

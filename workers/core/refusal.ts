@@ -42,6 +42,7 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'bad-name': 'bad-request',
   overloaded: 'edge-busy',
   unavailable: 'edge-busy',
+  'host-denied': 'forbidden',
   'origin-denied': 'forbidden',
   'country-denied': 'forbidden',
   'asn-denied': 'forbidden',

@@ -8,11 +8,12 @@ import { mergeTopologies } from '../../protocol/network/topology.ts'
 import { addCounts } from '../../protocol/network/traffic-counts.ts'
 import { listingsOf } from '../blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
 import { type HealthBody, healthBody } from './health.ts'
-import { maySeePeers, type NameOf, namesFor, namesOf } from './pseudonyms.ts'
 import { lookAt, watchEveryMs } from './snapshots.ts'
-import { WHO_SEES } from './topology.ts'
+import { countStream } from './stream-limit.ts'
+import { maySeePeers, peerIdsOf, WHO_SEES } from './topology.ts'
 
 const RETRY_MS = 3_000
 
@@ -24,7 +25,9 @@ browsers then reconnect. Ids of events count from 1 in each stream. Data is JSON
 - \`health\`: first, and whenever it changes. As in GET /network/health, without \`mail\` and \`history\`
 - \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, of at most ${WATCH_PEERS_MAX} peers, and only while all registries answer
 - \`refusals\`: new refusals by code
-- \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`. Both only for callers that see PeerIds`
+- \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
+
+Callers that see only totals get \`health\` and \`refusals\`. A stream counts as a socket for \`RATE_CONNECTIONS\`.`
 
 export const eventRoutes: Routes = {
   'GET /network/events': {
@@ -40,8 +43,16 @@ export const eventRoutes: Routes = {
 async function networkEvents(c: EdgeContext): Promise<Response> {
   const maySee = await maySeePeers(c)
   if (maySee instanceof Response) return maySee
-  const nameOf = await namesFor(c.env, c.get('network'), maySee, Date.now())
-  return c.body(watch({ c, nameOf, maySee }), 200, {
+  const counted = countStream(c)
+  if ('retryAfterMs' in counted)
+    return refuse(
+      c,
+      429,
+      'rate-limited',
+      'too many event streams from this address; try again later',
+      counted,
+    )
+  return c.body(watch({ c, maySee }, counted.release), 200, {
     'Content-Type': 'text/event-stream; charset=utf-8',
     'Cache-Control': 'no-store',
     'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
@@ -50,14 +61,13 @@ async function networkEvents(c: EdgeContext): Promise<Response> {
 
 interface WatchedNetwork {
   readonly c: EdgeContext
-  readonly nameOf: NameOf
-  /** Includes the blacklist, and ids instead of pseudonyms. */
+  /** Includes peers and the blacklist. */
   readonly maySee: boolean
 }
 
 interface Look {
   readonly health: HealthBody
-  /** The regions of peers, by PeerId or pseudonym. */
+  /** The regions of peers, by PeerId. */
   readonly peers: ReadonlyMap<string, string>
   readonly listed: ReadonlyMap<string, Listing>
   /** True if a registry did not answer. Then missing peers may still be there. */
@@ -65,7 +75,7 @@ interface Look {
 }
 
 /** Asks for changes only while a client reads. */
-function watch(watched: WatchedNetwork): ReadableStream<Uint8Array> {
+function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder()
   const everyMs = watchEveryMs(watched.c)
   const endAtMs = Date.now() + WATCH_FOR_MS
@@ -95,6 +105,7 @@ function watch(watched: WatchedNetwork): ReadableStream<Uint8Array> {
       },
       cancel() {
         ended = true
+        release()
         gone?.()
       },
     },
@@ -102,7 +113,7 @@ function watch(watched: WatchedNetwork): ReadableStream<Uint8Array> {
   )
 }
 
-async function look({ c, nameOf, maySee }: WatchedNetwork): Promise<Look> {
+async function look({ c, maySee }: WatchedNetwork): Promise<Look> {
   const network = c.get('network')
   const looks = await lookAt(c, network)
   const heard = looks.filter((each) => each !== undefined)
@@ -110,7 +121,7 @@ async function look({ c, nameOf, maySee }: WatchedNetwork): Promise<Look> {
     heard.map((each) => each.topology),
     WATCH_PEERS_MAX,
   )
-  const names = await namesOf(topology.ids, topology.peerRooms.length, nameOf)
+  const names = maySee ? peerIdsOf(topology) : []
   const listings = maySee ? await listingsOf(c) : []
   return {
     health: healthBody(

@@ -2,9 +2,10 @@
 
 import { parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
 import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/network/limits.ts'
-import { NATIVE, regionName, unpackLink } from '../../protocol/network/room-summary.ts'
+import { idAt, NATIVE, regionName, unpackLink } from '../../protocol/network/room-summary.ts'
 import { mergeTopologies, type TopologyPart } from '../../protocol/network/topology.ts'
 import { blacklistOf, Listing } from '../blacklist/index.ts'
+import { refuseUnlessAdmin } from '../core/admin-token.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import {
@@ -26,17 +27,23 @@ import {
   text,
 } from '../core/schema.ts'
 import { partial, region, rttMs } from './health.ts'
-import { maySeePeers, type NameOf, namesFor, namesOf } from './pseudonyms.ts'
 import { askRegistries, soon } from './registries.ts'
 
-export const WHO_SEES = `Callers with the ADMIN_TOKEN see PeerIds and names of rooms, and so does everybody if NETWORK_VIEW is \`open\`. Others see
-pseudonyms and no names. A wrong token is refused.`
+export const WHO_SEES = `Callers with the ADMIN_TOKEN see peers, rooms and links, and so does everybody if NETWORK_VIEW is \`open\`. Others see
+only totals, as in GET /network/health. A wrong token is refused.`
+
+/** Returns true if the caller may see single peers. Even without ids, their times of joining would identify them. */
+export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
+  if (c.get('settings').NETWORK_VIEW === 'open') return true
+  if (c.req.header('Authorization') === undefined) return false
+  return (await refuseUnlessAdmin(c)) ?? true
+}
+
+export function peerIdsOf({ ids, peerRooms }: TopologyPart): readonly string[] {
+  return peerRooms.map((_, at) => peerIdText(idAt(ids, at)))
+}
 
 const linkPath = oneOf(['direct', 'relay'])
-const peerName = described(
-  'A PeerId, or a pseudonym that changes every day',
-  text({ pattern: '^(b[a-z2-7]+|[0-9a-f]{16})$' }),
-)
 const native = 'Its cryptography is that of the platform'
 
 const Topology = object(
@@ -44,10 +51,11 @@ const Topology = object(
     network: networkName,
     atMs: ms,
     truncated: described('There is more than is shown', flag),
+    restricted: optional(described('The lists are empty, because they need the ADMIN_TOKEN', only(true))),
     partial,
     peers: list(
       object({
-        id: peerName,
+        id: peerId,
         region,
         rooms: described('Ids of rooms', list(count)),
         sinceMs: ms,
@@ -57,7 +65,7 @@ const Topology = object(
     rooms: list(
       object({
         id: described('Its place in this list', count),
-        name: nullable(described('Null if the caller may not see it', text())),
+        name: text(),
         members: described('All of them, also those that are not shown', count),
         region: described('Of most members', region),
       }),
@@ -117,14 +125,21 @@ export const topologyRoutes: Routes = {
 }
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
+const RESTRICTED = {
+  restricted: true,
+  truncated: false,
+  partial: false,
+  peers: [],
+  rooms: [],
+  links: [],
+} as const
 
 async function networkTopology(c: EdgeContext): Promise<Response> {
   const [network, atMs] = [c.get('network'), Date.now()]
   const maySee = await maySeePeers(c)
   if (maySee instanceof Response) return maySee
-  const names = await namesFor(c.env, network, maySee, atMs)
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
-  const picture = await topologyBody(await askTopology(c, limit), names, maySee)
+  const picture = maySee ? topologyBody(await askTopology(c, limit)) : RESTRICTED
   const body: TypeOf<typeof Topology> = { network, atMs, ...picture }
   return c.json(body, 200, NO_STORE)
 }
@@ -156,7 +171,7 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   return c.json(body, 200, NO_STORE)
 }
 
-export interface Picture {
+interface Picture {
   readonly topology: TopologyPart
   readonly missing: number
 }
@@ -168,30 +183,19 @@ async function askTopology(c: EdgeContext, limit: number): Promise<Picture> {
   return { topology: mergeTopologies(answers, limit), missing }
 }
 
-/** `maySee`: include the names of rooms. */
-export async function topologyBody(
-  { topology, missing }: Picture,
-  nameOf: NameOf,
-  maySee: boolean,
-): Promise<Omit<TypeOf<typeof Topology>, 'network' | 'atMs'>> {
-  const { ids, regions, sinceMs, native, peerRooms, rooms, links, truncated } = topology
-  const names = await namesOf(ids, peerRooms.length, nameOf)
+function topologyBody({ topology, missing }: Picture): Omit<TypeOf<typeof Topology>, 'network' | 'atMs'> {
+  const { regions, sinceMs, native, peerRooms, rooms, links, truncated } = topology
   return {
     truncated,
     partial: missing > 0,
-    peers: names.map((id, at) => ({
+    peers: peerIdsOf(topology).map((id, at) => ({
       id,
       region: regionName(regions[at] ?? 0),
       rooms: peerRooms[at] ?? [],
       sinceMs: sinceMs[at] ?? 0,
       ...(native[at] === NATIVE.unknown ? {} : { native: native[at] === NATIVE.yes }),
     })),
-    rooms: rooms.map(({ name, members, region }, id) => ({
-      id,
-      name: maySee ? name : null,
-      members,
-      region,
-    })),
+    rooms: rooms.map(({ name, members, region }, id) => ({ id, name, members, region })),
     links: Array.from({ length: links.length / 3 }, (_, at) => {
       const [a = 0, b = 0, packed = 0] = links.subarray(3 * at, 3 * at + 3)
       const { path, rttMs, oneSided } = unpackLink(packed)

@@ -35,10 +35,3 @@ export const REQUEST_BYTES_MAX = 257 * KIB
 
 /** An address that used up its new sockets has all of them again after this time. */
 export const CONNECTIONS_REFILL_SECONDS = 60
-
-/**
- * Wrong administrator tokens from one address, in each isolate: at once, and per second. Above:
- * `rate-limited`.
- */
-export const ADMIN_GUESSES_BURST = 10
-export const ADMIN_GUESSES_PER_SECOND = 1 / 6

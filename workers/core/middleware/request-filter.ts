@@ -1,4 +1,4 @@
-// Refuses requests before their bodies are read: by method, declared length, origin, country or autonomous system. An
+// Refuses requests before their bodies are read: by method, declared length, host, origin, country or autonomous system. An
 // unknown country or system fails an allow-list.
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/rate-limit/request-limits.ts'
@@ -6,6 +6,7 @@ import { isAllowed } from '../../../protocol/core/settings/filter-lists.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
+import { isOwnOrigin } from './own-origin.ts'
 
 /** The platform's data about a request. A local edge has none. */
 interface Located {
@@ -23,7 +24,18 @@ export function checkRequest(c: EdgeContext): Response | undefined {
     return refuse(c, 400, 'malformed', 'the Content-Length must be a number')
   if (Number(declared) > REQUEST_BYTES_MAX)
     return refuse(c, 413, 'too-large', `the body must have at most ${REQUEST_BYTES_MAX} bytes`)
-  return checkOrigin(c)
+  return checkHost(c) ?? checkOrigin(c)
+}
+
+function checkHost(c: EdgeContext): Response | undefined {
+  if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS)) return undefined
+  const { origin } = new URL(c.req.url)
+  return refuse(
+    c,
+    403,
+    'host-denied',
+    `${origin} is not an origin of this edge; if it should be, add it to EDGE_ORIGINS`,
+  )
 }
 
 function checkOrigin(c: EdgeContext): Response | undefined {

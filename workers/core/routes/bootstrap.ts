@@ -27,7 +27,7 @@ import {
   optional,
   text,
 } from '../schema.ts'
-import { turnProvider } from '../turn/provider.ts'
+import { hasTurn, stunOnly } from '../turn/public-servers.ts'
 
 const region = oneOf(REGIONS)
 
@@ -48,7 +48,7 @@ const FIELDS = {
     oneOf(ACCESS_MODES),
   ),
   region: optional(described('Of the caller. Absent if the platform does not say', region)),
-  iceServers: list(IceServer),
+  iceServers: described('STUN servers. TURN servers need a pass', list(IceServer)),
   turn: optional(described('GET /v1/turn has more ICE servers', only(true))),
   relays: described(
     'Edges that a client may use, this one among them, the best for the caller first',
@@ -92,9 +92,9 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
     network: c.get('network'),
     access: accessMode(c),
     ...(region !== '' && { region }),
-    iceServers: ICE_SERVERS,
+    iceServers: stunOnly(ICE_SERVERS),
     relays: relaysFor(new URL(c.req.url).origin, EDGES, region === '' ? undefined : region),
-    ...(turnProvider(c.get('settings')) && { turn: true }),
+    ...(hasTurn(c.get('settings')) && { turn: true }),
     ...(await passChallenge(c)),
     limits: bootstrapLimits(roomConfig(c.env), wire),
   }

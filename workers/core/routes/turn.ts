@@ -27,7 +27,7 @@ export const turnRoutes: Routes = {
         object(
           {
             iceServers: list(IceServerSchema),
-            expiresAtMs: nullable(described('By the clock of the edge. Null without TURN', ms)),
+            expiresAtMs: nullable(described('By the clock of the edge. Null if nothing expires', ms)),
             lifetimeMs: nullable(described('How long the credentials are valid from now on', ms)),
           },
           'TurnCredentials',

@@ -103,6 +103,12 @@ const PROTECTION = {
     'must be origins like https://app.example, with commas between',
     parseOrigins,
   ),
+  EDGE_ORIGINS: text(
+    'origins of the edge itself, with commas between. Empty: those that Cloudflare routes to it over HTTPS, and private addresses',
+    '',
+    'must be origins like https://edge.example, with commas between',
+    parseOrigins,
+  ),
   COUNTRIES: text(
     'allowed countries, as two letters with commas between. With `!` before each: denied countries. Empty: all',
     '',

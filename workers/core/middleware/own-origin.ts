@@ -1,0 +1,28 @@
+// Decides whether a request names this edge. A client signs the origin that it calls. If the edge believed every Host
+// header, a proxy under another name could forward that signature and keep the client's pass.
+
+const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/
+
+/** Hosts that no server on the internet can have. */
+const PRIVATE_HOSTS = [
+  // Names without a dot, and reserved names (RFC 6761, 6762, 8375).
+  /^[\w-]+$/,
+  /\.(localhost|local|internal|test|example|home\.arpa)$/,
+  // Private, shared and link-local addresses (RFC 1918, 6598, 3927, 4193).
+  /^(0|10)(\.\d+){3}$/,
+  /^(192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))(\.\d+){2}$/,
+  /^\[f[cd][\da-f]{2}:/,
+  // Addresses for documentation (RFC 5737), which network labs use.
+  /^(192\.0\.2|198\.51\.100|203\.0\.113)\.\d+$/,
+]
+
+/** `listed` is EDGE_ORIGINS. Loopback always counts, so that the settings of a deployment also run locally. */
+export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): boolean {
+  const { origin, hostname, protocol } = new URL(request.url)
+  if (LOOPBACK.test(hostname)) return true
+  if (listed.size > 0) return listed.has(origin)
+  // Cloudflare routes only the Worker's own hostnames to it. Bare workerd names no data centre.
+  // wrangler invents one, but serves HTTP.
+  const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
+  return isRouted || PRIVATE_HOSTS.some((pattern) => pattern.test(hostname))
+}
