@@ -18,8 +18,6 @@ export interface EdgeKeys {
   readonly pass: Uint8Array
   /** Returns the key for challenges of the day of this time. */
   challenge(timeMs: number): Promise<Uint8Array>
-  /** Returns a key for another use. `info` must begin with a label of that use. */
-  derive(info: Uint8Array): Promise<Uint8Array>
 }
 
 /** The current keys sign. The previous ones, of before the last rotation, are still accepted. */
@@ -52,7 +50,6 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
       days.set(day, made)
       return made
     },
-    derive: (info) => hash.expand(root, info, SIZES.hash),
   }
 }
 
