@@ -20,7 +20,8 @@ const bindings = env as unknown as Env & { readonly REGISTRIES: Namespace<Regist
 /** Returns a function that sends requests to an edge. `before` can replace each registry of that edge. */
 function edgeWith(before: (name: string, registry: RegistryStub) => RegistryStub) {
   const getByName = (name: string) => before(name, bindings.REGISTRIES.getByName(name))
-  return (path: string) => askWith({ REGISTRIES: { getByName }, NETWORK_VIEW: 'open' }, `${ORIGIN}${path}`)
+  return (path: string, settings = {}) =>
+    askWith({ REGISTRIES: { getByName }, ...settings }, `${ORIGIN}${path}`)
 }
 
 const bodyOf = async (answer: Promise<Response>) => (await (await answer).json()) as Record<string, unknown>
@@ -137,7 +138,7 @@ describe('registries that do not answer', () => {
     )
     const [body, picture] = await Promise.all([
       bodyOf(silent('/network/health?network=silent')),
-      bodyOf(silent('/network/topology?network=silent')),
+      bodyOf(silent('/network/topology?network=silent', { NETWORK_VIEW: 'open' })),
     ])
     expect(body).toMatchObject({ status: 'unknown', partial: true })
     expect(picture).toMatchObject({ peers: [], partial: true })
