@@ -1,4 +1,4 @@
-// An application's Worker with an `authorize` hook. A token is a user's name. `PUT /users/NAME` sets the hook's answer for that user.
+// An application's Worker with an `authorize` hook. A token is a user's name. `PUT /users/NAME` sets the hook's answer for that user or peer id.
 
 import type { Access } from '../../../protocol/core/access/access.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
@@ -7,7 +7,8 @@ export { Blacklist, DhtShard, NetworkRegistry, RelayMailbox, SignalingRoom } fro
 
 const users = new Map<string | undefined, Access | false>()
 const edge = edgeWith(async () => ({ files: {}, headers: {} }))({
-  authorize: ({ token, room }) => users.get(`${token}@${room}`) ?? users.get(token ?? 'anonymous') ?? false,
+  authorize: ({ peer, token, room }) =>
+    users.get(peer) ?? users.get(`${token}@${room}`) ?? users.get(token ?? 'anonymous') ?? false,
 })
 
 export default {

@@ -1,0 +1,26 @@
+// A user loses its access while it has a direct connection to another member.
+
+import { expect, it, onTestFinished } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { areLinked, openPair } from '../../support/page-client.ts'
+import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
+
+it('revoked user: loses its room and its direct connection', async () => {
+  const edge = await LocalEdge.start({
+    entry: 'test/core/access/hook-worker.edge.ts',
+    vars: { ACCESS_LEASE_MS },
+  })
+  onTestFinished(() => edge.stop())
+  const browser = await TestBrowser.launch()
+  onTestFinished(() => browser.close())
+  await fetch(`${edge.url}/users/anonymous`, { method: 'PUT', body: '{}' })
+  const [ada, eve] = await openPair(browser, edge.url)
+  await areLinked(ada, eve, 'direct')
+  await fetch(`${edge.url}/users/${eve.id}`, { method: 'PUT', body: 'false' })
+  await eve.isIn('closed')
+  await ada.sees()
+  const directLinks = () =>
+    ada.page.evaluate(() => tab.waypost.status().links.filter(({ via }) => via === 'direct'))
+  await expect.poll(directLinks).toEqual([])
+})
