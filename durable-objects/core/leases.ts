@@ -35,6 +35,11 @@ export class Leases {
     this.#periodMs = Math.floor(ACCESS_LEASE_MS.read('ACCESS_LEASE_MS', env.ACCESS_LEASE_MS) / 4)
   }
 
+  /** False after the object woke, until a lease is used. */
+  get isLoaded(): boolean {
+    return this.#loaded !== undefined
+  }
+
   get(id: string): Lease | undefined {
     return this.#all.get(id)
   }

@@ -110,6 +110,7 @@ export class SignalingRoom extends EdgeObject<Settings> {
     const from = addressTags(request.headers)
     const newPass = request.headers.get(NEW_PASS_HEADER)
     const lease = parseLease(request.headers.get(LEASE_HEADER))
+    if (lease !== undefined) this.#catchUp()
     const enter = (refused: Refusal | undefined) => {
       const refusal =
         refused ?? (isAtConnectionLimit(this.ctx, from, this.#connectionsMax) ? CROWDED : undefined)
@@ -134,6 +135,7 @@ export class SignalingRoom extends EdgeObject<Settings> {
 
   /** Called by the Worker, after it has checked a member's access again. */
   renewLease(id: string, lease: Lease): void {
+    this.#catchUp()
     const connection = this.#leases.renew(id, lease) ? this.#byLease().get(id) : undefined
     if (connection === undefined) return
     this.#batcher.begin(Date.now())
@@ -152,6 +154,11 @@ export class SignalingRoom extends EdgeObject<Settings> {
         close: () => this.#receive({ kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 }),
       }
     })
+  }
+
+  /** A room that woke does not know its alarm. A new lease may replace one that is due, so the room checks the leases first. */
+  #catchUp(): void {
+    if (!this.#leases.isLoaded) this.alarm()
   }
 
   #byLease(): ReadonlyMap<string, Connection> {

@@ -2,7 +2,14 @@
 import { connect } from 'waypost'
 
 const status = document.querySelector('#status')
-const token = async () => (await fetch(`/api/token${location.search}`)).text()
+
+async function token() {
+  const response = await fetch(`/api/token${location.search}`)
+  // The client tries again after an error. An invalid token would close the room.
+  if (!response.ok) throw new Error(`status ${response.status}`)
+  return response.text()
+}
+
 const waypost = await connect('/edge', { token })
 
 try {

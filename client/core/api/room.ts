@@ -4,7 +4,6 @@ import { BROADCAST_BYTES_MAX } from '../../../protocol/core/crypto/broadcast/lim
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { isReservedName } from '../../../protocol/core/names.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -210,7 +209,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     if (message.values[0] === '') return this.#receivePresence(member, message.values)
     // A member without the right may still answer requests, and ask for the key of presence.
     const [channel] = message.values
-    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && !isReservedName(channel))
+    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && channel !== 'waypost/presence-key')
       return void this.dropped('not-allowed')
     if (!this.#left.has(connectionId)) this.#show(member)
     return this.#channels.receive({ ...message, from: member.peer })

@@ -14,7 +14,11 @@ import { CLOSED, TOKEN_SECRET, withAccess, withAccessFor } from '../../support/t
 
 const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
 const jwks = { keys: await Promise.all(Object.values(keys).map(({ publicKey }) => exportJWK(publicKey))) }
-const keyServer = createServer((_, response) => response.end(JSON.stringify(jwks)))
+let downloads = 0
+const keyServer = createServer((_, response) => {
+  downloads++
+  response.end(JSON.stringify(jwks))
+})
 let edge: LocalEdge
 
 beforeAll(async () => {
@@ -56,6 +60,7 @@ it.each([
   ['another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
   ['no signature', () => new UnsecuredJWT({ exp }).encode(), 'invalid token'],
   ['another audience', signed('ES256', { exp, aud: 'other' }), '`aud`'],
+  ['another purpose', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
   ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['a failing server', () => Promise.reject(new Error('status 500')), 'status 500'],
 ])('token with %s: join() rejects and says why', async (_, token, reason) => {
@@ -76,6 +81,18 @@ it('TURN credentials: need a token beside the pass', async () => {
   const statusFor = async (options = {}) =>
     (await hostOf(await openClient(edge.url, options), 'test').fetch('v1/turn')).status
   expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
+})
+
+it('unknown keys: cause at most one download in five seconds', async () => {
+  const token = () =>
+    new SignJWT({ exp }).setProtectedHeader({ alg: 'ES256', kid: 'unknown' }).sign(keys.ES256.privateKey)
+  const host = hostOf(await openClient(edge.url, { token }), 'test')
+  const [before, startMs] = [downloads, Date.now()]
+  const answers = await Promise.all(
+    Array.from({ length: 20 }, () => host.fetch('v1/turn', { withPass: true })),
+  )
+  expect(answers.filter(({ ok }) => ok)).toEqual([])
+  expect(downloads - before).toBeLessThanOrEqual(1 + (Date.now() - startMs) / 5_000)
 })
 
 it('members: see the user and claims of each other', async () => {

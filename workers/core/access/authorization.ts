@@ -50,10 +50,12 @@ export async function checkAccess(
   if (typeof signed === 'string') return signed
   const authorize = c.get('authorize')
   const ask = { peer, network: need.network, room: need.room, token, access: signed, request: c.req.raw }
-  const access: Access | false | undefined = authorize === undefined ? signed : await authorize(ask)
-  if (!access) return 'the application refused this user'
-  const problem = accessProblem(access)
+  const answer = authorize === undefined ? signed : await authorize(ask)
+  if (!answer) return 'the application refused this user'
+  const problem = accessProblem(answer)
   if (problem !== undefined) return `authorize(): ${problem}`
+  const access: Access = { ...signed, ...answer }
+  if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
   // Strangers meet in the rooms of the DHT. They must not learn who the user is.
   return denialOf(access, need, Date.now()) ?? leaseOf(peer, need.room === undefined ? {} : access)
 }

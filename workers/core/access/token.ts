@@ -1,17 +1,18 @@
 // Verifies the JWTs of an application's server: HS256 with TOKEN_SECRET, ES256 and EdDSA with the keys at TOKEN_JWKS_URL.
 
-import { createRemoteJWKSet, errors, type JWTVerifyGetKey, jwtVerify } from 'jose'
-import { type Access, accessProblem } from '../../../protocol/core/access/access.ts'
+import { errors, type JWTVerifyGetKey, jwtVerify } from 'jose'
+import {
+  type Access,
+  accessProblem,
+  TOKEN_AUDIENCE as OWN_AUDIENCE,
+} from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
+import { PublicKeys } from './public-keys.ts'
 
-/** A removed key is accepted this much longer. */
-const KEYS_CACHE_MS = 60_000
-/** Tokens with unknown keys cause at most one download in this time. */
-const KEYS_RETRY_MS = 5_000
-
-let remote: { readonly url: string; readonly find: JWTVerifyGetKey } | undefined
+/** Shared by all requests of this isolate. */
+let publicKeys: PublicKeys | undefined
 
 /** Resolves to the token's access, or to the reason for its refusal. Rejects with `Unavailable` if the keys cannot be downloaded. */
 export async function verifyToken(token: string | undefined, settings: Settings): Promise<Access | string> {
@@ -29,8 +30,9 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       requiredClaims: ['exp'],
     })
     const { sub: userId, jti, aud, claims, networks, rooms, rights } = payload
-    // An identity provider signs tokens for other applications with the same keys.
-    if (protectedHeader.alg !== 'HS256' && ![aud].flat().includes(TOKEN_AUDIENCE))
+    // The same key may sign tokens for other purposes.
+    const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
+    if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
       return "the token's `aud` must be the TOKEN_AUDIENCE of this edge"
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return 'the token was revoked'
     const access = { userId, claims, networks, rooms, rights }
@@ -44,17 +46,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
   }
 }
 
-async function publicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {
-  if (remote?.url !== url)
-    remote = {
-      url,
-      find: createRemoteJWKSet(new URL(url), { cacheMaxAge: KEYS_CACHE_MS, cooldownDuration: KEYS_RETRY_MS }),
-    }
-  try {
-    return await remote.find(...token)
-  } catch (error) {
-    if (error instanceof errors.JWKSNoMatchingKey || error instanceof errors.JWKSMultipleMatchingKeys)
-      throw error
-    throw new Unavailable('TOKEN_JWKS_URL gave no keys; try again later', KEYS_RETRY_MS)
-  }
+function publicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {
+  if (publicKeys?.url !== url) publicKeys = new PublicKeys(url)
+  return publicKeys.find(...token)
 }
