@@ -16,11 +16,15 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 const WITHOUT_CONNECT = /[\\/](errors|version)\.ts$/
 /** Cryptography in JavaScript, for browsers that lack an algorithm. */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
+/** A server imports these with `waypost/token`, and needs no client. */
+const TOKEN_RULES = /\/access\/access\.ts$/
+/** Small parts that some pages need early. In one of the large files below, they would make a page load that file. */
+const SMALL = /\/(base64url-decoder|hidden-page|memory-storage|tokens)\.ts$/
 /**
  * Code that most pages need soon after their first message, such as direct connections. It is one file. Many small files would need more
  * requests, and the first file would have to name them all.
  */
-const LATER = /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|tokens|blake3|hidden-page))/
+const LATER = /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3))/
 
 export interface ClientBundleOptions {
   /** Sources by the names of their files. */
@@ -81,6 +85,8 @@ export async function bundleClient({
       groups: [
         ...(isPage ? [] : [{ name: 'errors', test: WITHOUT_CONNECT }]),
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
+        ...(isPage ? [] : [{ name: 'access', test: TOKEN_RULES }]),
+        { name: 'small', test: SMALL },
         { name: 'cryptography', test: CRYPTOGRAPHY },
         { name: 'later', test: LATER },
       ],

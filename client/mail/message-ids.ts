@@ -2,7 +2,7 @@
 // client and in later ones. An id counts for its sender only, so no peer can use up the ids of another.
 
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { MAIL_IDS_REMEMBERED } from '../../protocol/mail/device-limits.ts'
 import { MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'

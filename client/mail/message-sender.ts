@@ -222,5 +222,5 @@ export class MessageSender {
 
 function storageError(problem: unknown): WaypostError {
   if (problem instanceof WaypostError) return problem
-  return new WaypostError('storage-failed', `mail failed: ${String(problem)}`, { cause: problem })
+  return lateError('storage-failed', `mail failed: ${String(problem)}`, { cause: problem })
 }

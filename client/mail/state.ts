@@ -3,7 +3,8 @@
 
 import type { Identity } from '../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {

@@ -16,7 +16,6 @@ export const HINTS = {
   'too-large': 'Send less at once, or use `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable': 'The peer is offline. With an `identity`, `waypost.channel` leaves it mail.',
-  'storage-failed': 'Is the disk full, or storage forbidden? `cause` says more.',
 } as const
 
 /** Their hints are in client/core/identity/identity-error.ts, because most pages keep no identity. */
@@ -29,7 +28,13 @@ export type IdentityErrorCode =
   | 'backup-damaged'
 
 /** Their hints are in late-errors.ts, because a page that only chats has none of these failures. */
-export type LateErrorCode = 'declined' | 'reset' | 'mailbox-full' | 'not-found' | 'unverified'
+export type LateErrorCode =
+  | 'declined'
+  | 'reset'
+  | 'mailbox-full'
+  | 'not-found'
+  | 'unverified'
+  | 'storage-failed'
 
 export type ErrorCode = keyof typeof HINTS | LateErrorCode | IdentityErrorCode
 

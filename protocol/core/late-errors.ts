@@ -1,4 +1,4 @@
-// Failures of streams, files, requests, mail and the DHT, and what to do about each. Their code loads after the first message.
+// Failures of streams, files, requests, storage, mail and the DHT, and what to do about each. Their code loads after the first message.
 
 import { type ErrorCode, type LateErrorCode, WaypostError } from './errors.ts'
 
@@ -7,6 +7,7 @@ export const LATE_HINTS: Readonly<Record<LateErrorCode, string>> = {
   reset: 'The peer ended the stream. `cause` is its code.',
   'mailbox-full': 'Try again when the peer has been online.',
   'not-found': 'No peer provides it now. Try again later.',
+  'storage-failed': 'Is the disk full, or storage forbidden? `cause` says more.',
   unverified: 'Someone sent false data. Ask another peer.',
 }
 

@@ -53,6 +53,7 @@ afterAll(() => {
 const info = (turn: boolean): EdgeInfo => ({
   iceServers: STUN,
   turn,
+  isClosed: false,
   reportEveryMs: 0,
   region: '',
   others: [],

@@ -2,6 +2,7 @@
 // with Vite.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { bundlePageClient } from '../../scripts/client-bundle.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { ChatPage } from '../support/chat-page.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -26,4 +27,11 @@ it('page: loads at most 40 kB in 4 files until its first message arrives', async
     expect(files).toBeLessThanOrEqual(FILES_MAX)
     expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)
   }
+})
+
+it('page: loads cryptography in JavaScript only on demand', async () => {
+  const files = await bundlePageClient()
+  const early = files.filter(({ name }) => ['waypost', 'later', 'identity-manager', 'mail'].includes(name))
+  expect(early).toHaveLength(4)
+  expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
 })

@@ -1,7 +1,8 @@
 // The HTTP API of the DHT: storing and reading records, and refusing invalid ones.
 
 import { describe, expect, it } from 'vitest'
-import { parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { blake3Of } from '../../protocol/dht/crypto/blake3.ts'

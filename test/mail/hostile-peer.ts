@@ -1,7 +1,7 @@
 // A malicious peer. It seals any content with the functions of the protocol.
 
 import { openSuite } from '../../client/core/crypto-suite.ts'
-import { parsePeerId } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'

@@ -3,7 +3,8 @@
 
 import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import { CAPABILITY, checkPass } from '../../protocol/core/crypto/admission/pass.ts'
-import { isPeerId, parsePeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { GRANT_HEADER, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'

@@ -1,6 +1,7 @@
 // The topology of a network: its peers and the links between them, up to a limit. Also finds a single peer.
 
-import { parsePeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/network/limits.ts'
 import { idAt, NATIVE, regionName, unpackLink } from '../../protocol/network/room-summary.ts'
 import { mergeTopologies, type TopologyPart } from '../../protocol/network/topology.ts'

@@ -12,7 +12,7 @@ export interface ChannelOwner {
   /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
   tabOf(to: To): Tab
   /** Throws `not-allowed` if the user may not send on these channels. */
-  checkRight(): void
+  checkRight(to: To | undefined): void
   readonly everyone: readonly Tab[]
   openStream(tab: Tab, signal: AbortSignal | undefined): Promise<ByteStream>
   dropped(reason: DropReason): void

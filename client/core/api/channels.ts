@@ -162,7 +162,7 @@ export class Channels<From> {
     options: SendOptions & { readonly to?: To } = {},
   ): Promise<Receipt> {
     checkSendOptions('send', options)
-    this.#owner.checkRight()
+    this.#owner.checkRight(options.to)
     const id = newMessageId(!(options.to as Partial<Tab> | undefined)?.connectionId)
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
     const most = options.reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX
@@ -179,7 +179,7 @@ export class Channels<From> {
     options: SendOptions & { readonly to: To } = {} as never,
   ): Promise<unknown> {
     checkSendOptions('request', options)
-    if (!channel.startsWith(RESERVED)) this.#owner.checkRight()
+    if (!channel.startsWith(RESERVED)) this.#owner.checkRight(options.to)
     if (options.to === undefined) throw new TypeError('request: `to` is missing; a request goes to one peer')
     const tab = this.#owner.tabOf(options.to)
     const number = ++this.#lastRequest

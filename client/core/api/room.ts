@@ -119,11 +119,12 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
 
   /** Members that were there before us are shown at once, and cause no event. */
   arrived(tab: KnownMember): void {
-    if (this.#client.links.blocked.has(tab.id)) return
+    const { links } = this.#client // A lying edge can give a tab the session of another peer's link.
+    if (links.blocked.has(tab.id) || links.all.get(tab.connectionId)?.id !== tab.id) return
     const isNew = this.#state !== 'joining'
     const member: Member<Presence> = {
       tab,
-      peer: new RoomPeer(tab, {}, this.#client.links),
+      peer: new RoomPeer(tab, {}, links),
       version: -1,
       isShown: !isNew,
       heardAtMs: 0,

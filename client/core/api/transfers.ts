@@ -70,7 +70,7 @@ async function begin(
   header: readonly unknown[],
   { timeoutMs, signal }: Limits,
 ): Promise<ByteStream> {
-  owner.checkRight()
+  owner.checkRight(tab)
   if (signal?.aborted)
     throw new WaypostError('aborted', 'the signal was aborted before the stream opened', {
       cause: signal.reason,

@@ -70,7 +70,8 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     },
     told: () => readToldEdges(storage, network, isSecure(), nowMs()),
     learn: (told) => {
-      if (!mayUseLearntEdges(edges.client)) return
+      // The edge of a stranger would let in everyone whom a closed edge refuses.
+      if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
       keeping = keeping.then(() => keepToldEdges(storage, network, told))
       edges.learn(inTurn(told, network))
     },

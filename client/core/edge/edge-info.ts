@@ -16,6 +16,8 @@ export interface EdgeAddress {
 }
 
 export interface EdgeInfo {
+  /** True if the application decides who may enter. */
+  readonly isClosed: boolean
   readonly iceServers: readonly IceServer[]
   /** True if GET /v1/turn has more ICE servers, with credentials. */
   readonly turn: boolean
@@ -79,7 +81,7 @@ export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
 const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo {
-  const { version, iceServers, turn, reportEveryMs, region, relays, error } = (body ?? {}) as Record<
+  const { version, iceServers, turn, reportEveryMs, region, relays, error, access } = (body ?? {}) as Record<
     string,
     unknown
   >
@@ -98,6 +100,7 @@ function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo 
       `${url.origin} speaks version ${wire} of the protocol, and this client version ${WIRE_VERSION}`,
     )
   return {
+    isClosed: access === 'token' || access === 'hook',
     iceServers: servers,
     turn: turn === true,
     reportEveryMs: Number(reportEveryMs) || 0,

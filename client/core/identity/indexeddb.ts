@@ -1,7 +1,8 @@
 // Identities in a browser: one IndexedDB database for each. Clearing the site's data or forgetting the identity closes
 // the database in all tabs.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import type { WaypostError } from '../../../protocol/core/errors.ts'
+import { lateError } from '../../../protocol/core/late-errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
 import type { Database, Device, Row, StoredIdentity } from './encrypted-storage.ts'
 
@@ -124,6 +125,6 @@ async function attempt<Result>(work: () => Promise<Result>): Promise<Result> {
   try {
     return await work()
   } catch (cause) {
-    throw new WaypostError('storage-failed', `IndexedDB failed: ${String(cause)}`, { cause })
+    throw lateError('storage-failed', `IndexedDB failed: ${String(cause)}`, { cause })
   }
 }

@@ -6,6 +6,7 @@
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { lateError } from '../../../protocol/core/late-errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
 import { Reader } from '../../../protocol/core/wire/bytes.ts'
 import type { Database, Device, Row, StoredIdentity } from './encrypted-storage.ts'
@@ -203,7 +204,7 @@ async function attempt<Result>(work: () => Result): Promise<Result> {
   try {
     return work()
   } catch (cause) {
-    throw new WaypostError('storage-failed', `the device could not store or read: ${String(cause)}`, {
+    throw lateError('storage-failed', `the device could not store or read: ${String(cause)}`, {
       cause,
     })
   }

@@ -6,6 +6,7 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/key-exchange/limits.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
+import { isReservedName } from '../../../protocol/core/names.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/negotiation/limits.ts'
 import type { PathName } from '../../../protocol/core/path.ts'
 import type { Priority } from '../../../protocol/core/priority-queue.ts'
@@ -51,8 +52,8 @@ export class PeerLink implements Tab, ConnectableLink {
   readonly connectionId: string
   /** True once the application is in a room with the tab. Otherwise only features use the link. */
   isMet = false
-  /** The tab's entry in the room where the application met it last. */
-  member: Tab | undefined
+  /** Counts while the tab is in no room of the application. */
+  #accessOutside: Tab['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
   /** The rooms that the tab is in, each with the path through it while there is one. */
@@ -81,7 +82,8 @@ export class PeerLink implements Tab, ConnectableLink {
   // ---- where the tab is ---------------------------------------------------------------------------------------------
 
   get access(): Tab['access'] {
-    return this.member?.access
+    const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
+    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutside
   }
 
   get isReachable(): boolean {
@@ -116,10 +118,14 @@ export class PeerLink implements Tab, ConnectableLink {
     this.roomChanged()
   }
 
-  departed(room: RoomConnection): void {
+  departed(room: RoomConnection, { access }: Tab): void {
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
     if (path !== undefined) this.secure.removePath(path)
+    if (access === undefined || isReservedName(room.name)) return
+    // The edge is closed, so the tab may have left because it lost its access.
+    this.#accessOutside = { denied: 255, user: '' }
+    if (this.access === this.#accessOutside) this.closeDirect()
   }
 
   /** Called when the socket or the members of a room changed, because the paths through it may have changed too. */

@@ -11,7 +11,7 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
     return new WaypostError('edge-unreachable', `no answer from ${edge}`, { cause })
   const { code, message } = ENDS[reason] ?? {
     code: 'not-allowed',
-    message: `the edge will not let us in: ${reason}`,
+    message: `the edge refused: ${reason}`,
   }
   return new WaypostError(code, `${message} (room '${room}')`, { cause })
 }
@@ -26,6 +26,6 @@ const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly messa
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',
-    message: 'edge and client speak different versions of the protocol',
+    message: 'the edge has another protocol version',
   },
 }

@@ -2,7 +2,8 @@
 // The mailboxes of further devices end with their slot (device-list.ts).
 
 import { isNetworkName } from '../../core/names.ts'
-import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/peer-id.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../core/peer-id.ts'
+import { parsePeerId } from '../../core/peer-id-parser.ts'
 
 export interface MailboxPlace {
   readonly network: string

@@ -152,6 +152,30 @@ it('expired token: is replaced on the open socket, and a member without a new on
   expect([states, renewing.peers]).toEqual([[], []])
 })
 
+it('removed member: cannot write to the application through a room of the DHT', async () => {
+  const [ada, eve] = [await openClient(edge.url, withAccess({})), await openClient(edge.url, withAccess({}))]
+  for (const client of [ada, eve]) await hostOf(client, 'test').joinRoom('waypost/test').wait()
+  const received: unknown[] = []
+  ada.channel('chat').on('message', (text) => received.push(text))
+  const room = await ada.join(newRoom())
+  const hers = await eve.join(room.name)
+  await expect.poll(() => room.peers.length).toBe(1)
+  await eve.channel('chat').send('inside', { to: ada.id })
+  await hers.close()
+  await expect.poll(() => room.peers).toEqual([])
+  await eve.channel('chat').send('outside', { to: ada.id })
+  expect(received).toEqual(['inside'])
+})
+
+it('room password: works beside tokens', async () => {
+  const name = newRoom()
+  const join = async (userId: string, password: string) =>
+    (await openClient(edge.url, withAccess({ userId }))).join(name, { password })
+  await join('ada', 'right')
+  expect((await join('bob', 'right')).peers).toMatchObject([{ userId: 'ada' }])
+  expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
+})
+
 it('lease: another peer cannot renew it', async () => {
   const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
   const waypost = await openClient(edge.url, withAccessFor(5_000))

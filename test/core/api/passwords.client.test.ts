@@ -160,6 +160,15 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await drops(ada, 'wrong-peer').toBe(1)
   })
 
+  it('open room: hides a member whose session the edge gave to another peer', async () => {
+    const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
+    const other = await openRoom(edge.url, [{}])
+    const { session, connectionId } = clientOf(other.clients[0]!).parts.identity
+    const { connection, members } = clientOf(clients[0]!).rooms.get(lobby)!
+    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    expect((await clients[0]!.join(other.name)).peers).toEqual([])
+  })
+
   it('password: a large room has presence and broadcasts, and refuses a peer without it', async () => {
     const name = newRoom()
     const names = [...'abcdefghijklmnopqrstuvwxyz'].slice(0, SMALL_ROOM_PEERS_MAX)

@@ -3,7 +3,8 @@
 // them to another member, or change them.
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
-import { parsePeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
