@@ -5,13 +5,20 @@ import type { Challenge } from '../../protocol/core/crypto/admission/challenge.t
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
 import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
-import { accessMac, dayOf, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  accessMac,
+  dayOf,
+  envelopeHash,
+  mailResource,
+  PREKEY_STAMP_CONTENT,
+} from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
 import { makeStamp } from '../core/edge/proof-of-work.ts'
 import { type DeviceAddress, splitAddress } from './address.ts'
-import type { MailboxApi } from './mailbox-api.ts'
+import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import type { MailState } from './state.ts'
 
@@ -50,7 +57,7 @@ export class MailboxAccess {
     if (!needsBundle(correspondence, Date.now())) return undefined
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
-      const answer = await api.getPrekeys(to, 'bundle')
+      const answer = await this.#draw(api, to)
       if (answer.kind === 'refused') {
         if (answer.reason === 'no-such-mailbox') continue
         return 'unreachable'
@@ -61,6 +68,23 @@ export class MailboxAccess {
       return bundle.kind === 'bundle' ? bundle : 'refused'
     }
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an edge that does not answer now.
+  }
+
+  /** A mailbox that many senders ask wants work for a one-time prekey. */
+  async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
+    const answer = await api.getPrekeys(to, 'bundle')
+    if (answer.kind === 'refused' || !answer.stampNeeded) return answer
+    const digest = await envelopeHash(this.#state.suite.hash, PREKEY_STAMP_CONTENT)
+    const stamp = await this.#stamp(api, to, answer.challenge, digest).catch(() => undefined)
+    if (stamp === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+    return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(stamp)}`)
+  }
+
+  async #stamp(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge, digest: Uint8Array) {
+    const { hash } = this.#state.suite
+    const owner = parsePeerId(splitAddress(mailbox).peer)
+    const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
+    return makeStamp(challenge, await stampPlace(hash, resource, digest), { signal: this.#closing.signal })
   }
 
   #challengesOf(api: MailboxApi): Map<DeviceAddress, KnownChallenge> {
@@ -84,9 +108,7 @@ export class MailboxAccess {
     }
     const challenge = await this.#challengeOf(api, mailbox)
     if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
-    const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
-    const place = await stampPlace(hash, resource, digest)
-    const stamp = await makeStamp(challenge, place, { signal: this.#closing.signal })
+    const stamp = await this.#stamp(api, mailbox, challenge, digest)
     return { kind: 'stamp', challenge: challenge.bytes, stamp }
   }
 

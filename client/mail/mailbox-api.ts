@@ -19,7 +19,12 @@ export type PutAnswer =
   | { readonly kind: 'refused'; readonly reason: MailRefusal | 'unreachable'; readonly retryAfterMs: number }
 
 export type PrekeysAnswer =
-  | { readonly kind: 'prekeys'; readonly bundle: Uint8Array | undefined; readonly challenge: Challenge }
+  | {
+      readonly kind: 'prekeys'
+      readonly bundle: Uint8Array | undefined
+      readonly challenge: Challenge
+      readonly stampNeeded: boolean
+    }
   | {
       readonly kind: 'refused'
       readonly reason: 'no-such-mailbox' | 'unreachable'
@@ -73,9 +78,13 @@ export class MailboxApi {
   }
 
   /** Fetches a prekey bundle and a challenge, or the challenge alone. Each bundle may use up a one-time prekey. */
-  async getPrekeys(mailbox: DeviceAddress, what: 'bundle' | 'challenge only'): Promise<PrekeysAnswer> {
+  async getPrekeys(
+    mailbox: DeviceAddress,
+    what: 'bundle' | 'challenge only',
+    stamp?: string,
+  ): Promise<PrekeysAnswer> {
     const path = what === 'bundle' ? 'prekeys' : 'prekeys?challenge=only'
-    const answer = await this.#request(mailbox, path)
+    const answer = await this.#request(mailbox, stamp === undefined ? path : `${path}?stamp=${stamp}`)
     const { bundle, challenge: text } = answer?.body ?? {}
     const bytes = typeof text === 'string' ? fromBase64url(text) : undefined
     const challenge = bytes && readChallenge(bytes)
@@ -84,6 +93,7 @@ export class MailboxApi {
         kind: 'prekeys',
         bundle: typeof bundle === 'string' ? fromBase64url(bundle) : undefined,
         challenge,
+        stampNeeded: answer.body.stampNeeded === true,
       }
     const reason = errorOf(answer).code === 'no-such-mailbox' ? 'no-such-mailbox' : 'unreachable'
     return { kind: 'refused', reason, retryAfterMs: retryAfterOf(answer) }

@@ -1,14 +1,19 @@
 // The sockets of a mailbox: one of the owner, and any number of senders. Attachments keep their records while the object sleeps,
 // and this class caches them. Frames for one socket leave together at the end of each event.
 
+import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { encodeMail } from '../../protocol/mail/frames.ts'
 import { type CallerRecord, packCaller, unpackCaller } from '../../protocol/mail/mailbox/connection.ts'
-import { closeWith, sendTo } from '../core/websocket.ts'
+import type { MailboxEffect } from '../../protocol/mail/mailbox/types.ts'
+import { addressTags, closeWith, sendTo } from '../core/websocket.ts'
 
 export interface Caller {
   readonly socket: WebSocket
   readonly record: CallerRecord
+  /** The keyed hash of the network address. */
+  readonly address: string | undefined
   queue: Uint8Array[]
   /** The record is newer than the attachment. */
   stale: boolean
@@ -16,6 +21,7 @@ export interface Caller {
 
 const OWNER_TAG = 'owner'
 const SENDER_TAG = 'sender'
+const ADDRESS_TAG = 'address:'
 
 export class MailboxConnections {
   readonly #ctx: DurableObjectState
@@ -50,8 +56,10 @@ export class MailboxConnections {
     return this.#owner === 'none' ? undefined : this.#owner
   }
 
-  accept(socket: WebSocket, record: CallerRecord, tags: readonly string[] = []): Caller {
-    this.#ctx.acceptWebSocket(socket, [record.isOwner ? OWNER_TAG : SENDER_TAG, ...tags])
+  accept(socket: WebSocket, record: CallerRecord, headers: Headers): Caller {
+    const tags = record.isOwner ? [OWNER_TAG] : [SENDER_TAG, ...addressTags(headers)]
+    if (headers.has(ADDRESS_HEADER)) tags.push(ADDRESS_TAG + headers.get(ADDRESS_HEADER))
+    this.#ctx.acceptWebSocket(socket, tags)
     socket.serializeAttachment(packCaller(record))
     const caller = this.#hold(socket, record)
     if (record.isOwner) this.#owner = caller
@@ -66,6 +74,18 @@ export class MailboxConnections {
   remember(caller: Caller): void {
     caller.stale = true
     this.#waiting.add(caller)
+  }
+
+  /** Performs an effect of the machine on the owner's socket, if there is one. */
+  perform(effect: Extract<MailboxEffect<unknown>, { kind: 'push' | 'remember' }>): void {
+    const owner = this.owner()
+    if (owner === undefined) return
+    if (effect.kind === 'remember') {
+      owner.record.state = effect.state
+      return this.remember(owner)
+    }
+    const { id, priority, hour, envelope } = effect.letter
+    this.send(owner, encodeMail({ kind: 'letter', id, priority, hour, cursor: effect.cursor, envelope }))
   }
 
   /** Sends all waiting frames, in as few messages as possible. Call this at the end of each event. */
@@ -103,7 +123,8 @@ export class MailboxConnections {
   }
 
   #hold(socket: WebSocket, record: CallerRecord): Caller {
-    const caller = { socket, record, queue: [], stale: false }
+    const tag = this.#ctx.getTags(socket).find((each) => each.startsWith(ADDRESS_TAG))
+    const caller = { socket, record, address: tag?.slice(ADDRESS_TAG.length), queue: [], stale: false }
     this.#bySocket.set(socket, caller)
     return caller
   }

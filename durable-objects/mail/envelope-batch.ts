@@ -4,12 +4,13 @@
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
 import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
+import { readU48, u48 } from '../../protocol/mail/crypto/layout.ts'
 import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
 import { MAILBOX_LOT_BYTES_MAX, MAILBOX_LOT_LETTERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { EnvelopeHead, StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 
-/** `seq 8 ‖ id 16 ‖ priority 1 ‖ stranger 1 ‖ bytes 4 ‖ hour 4 ‖ end 8`. */
-export const HEAD_BYTES = 8 + LETTER_ID_BYTES + 1 + 1 + 4 + 4 + 8
+/** `source 2 ‖ seq 6 ‖ id 16 ‖ priority 1 ‖ stranger 1 ‖ bytes 4 ‖ hour 4 ‖ end 8`. */
+export const HEAD_BYTES = 2 + 6 + LETTER_ID_BYTES + 1 + 1 + 4 + 4 + 8
 
 export interface EnvelopeBatch {
   readonly heads: readonly EnvelopeHead[]
@@ -67,8 +68,8 @@ export function without(lot: EnvelopeBatch, seqs: ReadonlySet<number>): Envelope
 
 export function packHeads(heads: readonly EnvelopeHead[]): Uint8Array {
   const to = new Writer(heads.length * HEAD_BYTES)
-  for (const { seq, id, priority, sender, bytes, hour, expiresAtMs } of heads) {
-    to.u64(seq).bytes(id).u8(PRIORITIES.indexOf(priority))
+  for (const { source = 0, seq, id, priority, sender, bytes, hour, expiresAtMs } of heads) {
+    to.u16(source).bytes(u48(seq)).bytes(id).u8(PRIORITIES.indexOf(priority))
     to.u8(sender === 'stranger' ? 1 : 0)
       .u32(bytes)
       .u32(hour)
@@ -83,7 +84,8 @@ export function unpackHeads(packed: Uint8Array): readonly EnvelopeHead[] {
   const heads: EnvelopeHead[] = []
   while (from.remaining > 0) {
     heads.push({
-      seq: from.u64(),
+      source: from.u16() || undefined,
+      seq: readU48(from),
       id: from.bytes(LETTER_ID_BYTES),
       priority: PRIORITIES[from.u8()] as Priority,
       sender: from.u8() === 1 ? 'stranger' : 'contact',

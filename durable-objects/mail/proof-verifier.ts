@@ -5,11 +5,11 @@ import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { mailResource, type Proven, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import type { PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
+import type { Incoming } from './put-queue.ts'
 
 /** Origins of one edge: its own, and perhaps an old name. */
 const AUDIENCES_KEPT_MAX = 8
@@ -33,7 +33,7 @@ export class ProofVerifier {
     this.#mailbox = mailbox
   }
 
-  async verify(request: PutRequest, audience: Uint8Array, rules: AccessRules): Promise<Proven | MailRefusal> {
+  async verify({ request, audience, address }: Incoming, rules: AccessRules): Promise<Proven | MailRefusal> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
     const desk = {
       hash: this.#hash,
@@ -42,7 +42,9 @@ export class ProofVerifier {
       // Most puts are from contacts and do not need it.
       resource: request.proof.kind === 'stamp' ? await this.#resource(audience) : NO_RESOURCE,
     }
-    return verifyProof(desk, request, rules, Date.now())
+    const proven = await verifyProof(desk, request, rules, Date.now())
+    if (typeof proven === 'string' || proven.sender === 'contact') return proven
+    return { ...proven, source: await senderSource(this.#hash, this.#mailbox, address) }
   }
 
   async #resource(audience: Uint8Array): Promise<Uint8Array> {

@@ -5,11 +5,16 @@ import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { MAILBOX_SHARED_MAX, MAILBOX_VERIFYING_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { PutOutcome } from '../../protocol/mail/mailbox/types.ts'
-import { type Answer, BUSY_RETRY_MS } from './put-queue.ts'
+import { type Answer, BUSY_RETRY_MS, type PutOrigin } from './put-queue.ts'
 
-/** The method of another mailbox that is called here. */
+/** The methods of another mailbox that are called here. */
 export interface PuttableMailbox {
-  putAll(audience: Uint8Array, requests: readonly Uint8Array[]): Promise<readonly PutOutcome[]>
+  opened(): Promise<boolean>
+  putAll(
+    audience: Uint8Array,
+    requests: readonly Uint8Array[],
+    address?: string,
+  ): Promise<readonly PutOutcome[]>
 }
 
 export interface MailboxNamespace {
@@ -21,9 +26,8 @@ interface Waiting {
   readonly answer: Answer
 }
 
-interface Line {
+interface Line extends PutOrigin {
   readonly mailbox: Uint8Array
-  readonly audience: Uint8Array
   waiting: Waiting[]
   calling: boolean
 }
@@ -43,12 +47,18 @@ export class PutForwarder {
   }
 
   /** `request`: the bytes of the put after the token and the mailbox. */
-  take(mailbox: Uint8Array, audience: Uint8Array, request: Uint8Array, answer: Answer): void {
+  take(mailbox: Uint8Array, { audience, address }: PutOrigin, request: Uint8Array, answer: Answer): void {
     if (this.#held >= MAILBOX_VERIFYING_MAX)
       return answer({ ok: false, reason: 'rate-limited', retryAfterMs: BUSY_RETRY_MS })
     this.#held++
-    const key = toBase64url(mailbox) + toBase64url(audience)
-    const line = this.#lines.get(key) ?? { mailbox: mailbox.slice(), audience, waiting: [], calling: false }
+    const key = toBase64url(mailbox) + toBase64url(audience) + (address ?? '')
+    const line = this.#lines.get(key) ?? {
+      mailbox: mailbox.slice(),
+      audience,
+      address,
+      waiting: [],
+      calling: false,
+    }
     this.#lines.set(key, line)
     // A copy, because a view would send the whole message with each put.
     line.waiting.push({ request: request.slice(), answer })
@@ -77,10 +87,13 @@ export class PutForwarder {
     this.flush()
   }
 
-  async #outcomes({ mailbox, audience }: Line, requests: Uint8Array[]): Promise<readonly PutOutcome[]> {
+  async #outcomes(
+    { mailbox, audience, address }: Line,
+    requests: Uint8Array[],
+  ): Promise<readonly PutOutcome[]> {
     try {
       const name = mailboxObjectName(this.#network, mailbox)
-      return await this.#mailboxes.getByName(name).putAll(audience, requests)
+      return await this.#mailboxes.getByName(name).putAll(audience, requests, address)
     } catch {
       return []
     }

@@ -11,16 +11,22 @@ import type { Put, PutOutcome } from '../../protocol/mail/mailbox/types.ts'
 /** Answers the sender. The id is known when the envelope is hashed. */
 export type Answer = (outcome: PutOutcome, id?: Uint8Array) => void
 
-export interface Incoming {
-  readonly request: PutRequest
+/** Where a put comes from. */
+export interface PutOrigin {
   readonly audience: Uint8Array
+  /** The keyed hash of the sender's network address. Undefined if addresses are not limited. */
+  readonly address: string | undefined
+}
+
+export interface Incoming extends PutOrigin {
+  readonly request: PutRequest
   readonly answer: Answer
 }
 
 export type Verdict = Proven | MailRefusal
 
 export interface DeskHost {
-  verify(request: PutRequest, audience: Uint8Array): Promise<Verdict>
+  verify(incoming: Incoming): Promise<Verdict>
   /** Stores the puts and answers their senders. */
   decide(puts: readonly Put<Answer>[], refused: readonly Refused[]): void
 }
@@ -68,7 +74,7 @@ export class PutQueue {
     if (this.isFull)
       return incoming.answer({ ok: false, reason: 'rate-limited', retryAfterMs: BUSY_RETRY_MS })
     this.#verifying++
-    this.#host.verify(incoming.request, incoming.audience).then(
+    this.#host.verify(incoming).then(
       (verdict) => this.#verdict(incoming, verdict),
       () => this.#verdict(incoming, 'internal'),
     )

@@ -6,6 +6,7 @@ import type { MailboxPlace } from '../../protocol/mail/mailbox/object-name.ts'
 
 export interface Registry {
   changed(mailbox: Uint8Array): Promise<void>
+  deleted(mailbox: Uint8Array): Promise<void>
 }
 
 export interface RegistryNamespace {
@@ -35,6 +36,11 @@ export class RegistryNotifier {
     void this.#registry.changed(this.#mailbox).catch(() => {
       this.#said = false
     })
+  }
+
+  unregister(): Promise<void> {
+    this.asked(0)
+    return this.#registry.deleted(this.#mailbox)
   }
 
   /** The registry gets the statistics now, with this many changes. */

@@ -2,38 +2,33 @@
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
 import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
-import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
 import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { DropCounts } from '../../protocol/core/drops.ts'
-import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { memoized } from '../../protocol/core/settings/settings-cache.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type HelloFrame, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
-import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { type CallerRecord, newCaller } from '../../protocol/mail/mailbox/connection.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_SENDERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { type MailboxPlace, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
-import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { MailReport } from '../../protocol/mail/mailbox/registry-report.ts'
 import type {
   AccessRules,
-  MailboxEffect,
   MailboxInput,
   Page,
+  PrekeyDraw,
   PutOutcome,
 } from '../../protocol/mail/mailbox/types.ts'
 import { AUDIENCE_HEADER, HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
-import { EdgeObject, type TraceSettings, tracedFetch } from '../core/edge-object.ts'
+import { EdgeObject, tracedFetch } from '../core/edge-object.ts'
 import type { Refusal } from '../core/feature.ts'
-import { type LeaseSettings, Leases } from '../core/leases.ts'
+import { Leases } from '../core/leases.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
 import {
   addressTags,
@@ -45,37 +40,28 @@ import {
 } from '../core/websocket.ts'
 import { type Caller, MailboxConnections } from './connections.ts'
 import { storeDevice, storedDevices } from './device-store.ts'
+import { type MailboxEnv, mailboxRules } from './mailbox-env.ts'
+import { MailboxExpiry } from './mailbox-expiry.ts'
+import { PrekeyDraws } from './prekey-draws.ts'
 import { ProofVerifier } from './proof-verifier.ts'
-import { storePublication } from './publication.ts'
-import { type MailboxNamespace, PutForwarder } from './put-forwarder.ts'
-import { type Answer, PutQueue } from './put-queue.ts'
-import { type RegistryNamespace, RegistryNotifier } from './registry-notifier.ts'
+import { PutForwarder } from './put-forwarder.ts'
+import { type Answer, type PutOrigin, PutQueue } from './put-queue.ts'
+import { RegistryNotifier } from './registry-notifier.ts'
 import { SocketHandler } from './socket-handler.ts'
 import { SqliteEnvelopeStore, SqliteOwnerStore, Tables } from './sqlite-store.ts'
 
-interface Settings extends MailboxSettings, PassSecrets, ProtectionSettings, TraceSettings, LeaseSettings {
-  readonly MAILBOXES: MailboxNamespace
-  /** Absent in deployments without network statistics. */
-  readonly REGISTRIES?: RegistryNamespace
-}
-
-const RULES = [...Object.keys(MAILBOX_SETTINGS), 'RATE_CONNECTIONS'] as (keyof Settings)[]
-const rulesOf = memoized(RULES, (env: Settings) => ({
-  config: mailboxConfig(env),
-  connectionsMax: connectionsMax(env),
-}))
-
-export class RelayMailbox extends EdgeObject<Settings> {
-  readonly #rules: ReturnType<typeof rulesOf>
+export class RelayMailbox extends EdgeObject<MailboxEnv> {
+  readonly #rules: ReturnType<typeof mailboxRules>
   readonly #place: MailboxPlace | undefined
-  readonly #letters: SqliteEnvelopeStore
+  readonly #tables: Tables
+  readonly #expiry: MailboxExpiry
   readonly #owner: SqliteOwnerStore
   readonly #alarm: Alarm
   readonly #leases: Leases
   readonly #connections: MailboxConnections
   readonly #socketHandler: SocketHandler
   readonly #putQueue: PutQueue
-  readonly #prekeys: PrekeyDispenser
+  readonly #prekeys: PrekeyDraws
   readonly #renewal: PassRenewal
   readonly #notifier: RegistryNotifier | undefined
   readonly #admissions: Admissions
@@ -85,24 +71,24 @@ export class RelayMailbox extends EdgeObject<Settings> {
   #transactions = 0
   #storeFailures = 0
 
-  constructor(ctx: DurableObjectState, env: Settings) {
+  constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
-    this.#rules = rulesOf(env)
+    this.#rules = mailboxRules(env)
     this.#place = placeOf(ctx.id.name)
-    const tables = new Tables(ctx.storage)
-    this.#letters = new SqliteEnvelopeStore(tables)
-    this.#owner = new SqliteOwnerStore(tables)
-    this.#alarm = new Alarm(ctx, tables.exist)
+    this.#tables = new Tables(ctx.storage)
+    this.#owner = new SqliteOwnerStore(this.#tables)
+    this.#alarm = new Alarm(ctx, this.#tables.exist)
     this.#leases = new Leases(ctx, env, this.#alarm)
     this.#connections = new MailboxConnections(ctx)
-    this.#prekeys = new PrekeyDispenser(this.#owner)
+    this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, this.#connections)
     this.#renewal = new PassRenewal(env)
     if (this.#place !== undefined && env.REGISTRIES !== undefined)
       this.#notifier = new RegistryNotifier(env.REGISTRIES, this.#place)
+    this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#notifier)
     const { network, id } = this.#place ?? { network: '', id: new Uint8Array(SIZES.hash) }
     const proofs = new ProofVerifier(env, id)
     this.#putQueue = new PutQueue({
-      verify: (request, audience) => proofs.verify(request, audience, this.#owner.access()),
+      verify: (incoming) => proofs.verify(incoming, this.#owner.access()),
       decide: (puts, refused) => {
         for (const { reason, answer } of refused) {
           this.#machine.tally.noteRefused(reason)
@@ -120,7 +106,7 @@ export class RelayMailbox extends EdgeObject<Settings> {
       rates: this.#rules.config.socket,
       callers: this.#connections,
       forwarding: new PutForwarder(env.MAILBOXES, network, flush),
-      put: (request, audience, answer) => this.#put(request, audience, answer),
+      put: (request, origin, answer) => this.#put(request, origin, answer),
       took: (ids) => this.#receive({ kind: 'took', ids }),
       renewPass: (caller) => ctx.waitUntil(this.#renewPass(caller)),
       expel: (caller, code) => {
@@ -186,34 +172,36 @@ export class RelayMailbox extends EdgeObject<Settings> {
     this.#leases.renew(id, lease)
   }
 
-  override alarm(): void {
+  override async alarm(): Promise<void> {
     this.#alarm.rang()
     const owner = this.#connections.owner()
     this.#leases.check(
       () => owner && { socket: owner.socket, close: () => this.#leave(owner, 'lease-ended') },
     )
     this.#receive({ kind: 'wake' })
+    // A mailbox with envelopes has another alarm.
+    if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
+    await this.#expiry.check(owner !== undefined || this.#putQueue.isSitting, () => {
+      this.#made = undefined
+      return this.#tables.deleteAll()
+    })
   }
 
   // ---- calls of the Worker and of other mailboxes --------------------------------------------
 
-  put(
-    audience: Uint8Array,
-    request: Uint8Array,
-  ): Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }> {
-    return new Promise((resolve) => {
-      this.#put(request, audience, (outcome, id) => resolve({ outcome, id }))
+  put(audience: Uint8Array, request: Uint8Array, address?: string) {
+    return new Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }>((resolve) => {
+      this.#put(request, { audience, address }, (outcome, id) => resolve({ outcome, id }))
     })
   }
 
   /** Returns the results in order. */
-  putAll(audience: Uint8Array, requests: readonly Uint8Array[]): Promise<readonly PutOutcome[]> {
-    return Promise.all(
-      requests.map((request) => new Promise<PutOutcome>((resolve) => this.#put(request, audience, resolve))),
-    )
+  putAll(audience: Uint8Array, requests: readonly Uint8Array[], address?: string): Promise<PutOutcome[]> {
+    return Promise.all(requests.map(async (request) => (await this.put(audience, request, address)).outcome))
   }
 
   page(cursor: Uint8Array | undefined, limit: number): Page | undefined {
+    if (this.#owner.opened) this.#expiry.postpone()
     const page = this.#machine.page(cursor, limit, Date.now())
     this.#notifyRegistry()
     return page
@@ -226,7 +214,8 @@ export class RelayMailbox extends EdgeObject<Settings> {
 
   /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
   publish(publication: Uint8Array): number {
-    return storePublication(this.#owner, this.#prekeys, publication)
+    this.#open()
+    return this.#prekeys.publish(publication)
   }
 
   /** Returns true if the owner has opened the mailbox. */
@@ -234,15 +223,8 @@ export class RelayMailbox extends EdgeObject<Settings> {
     return this.#owner.opened
   }
 
-  draw(): { readonly head: Uint8Array | undefined; readonly oneTime: Uint8Array | undefined } | undefined {
-    if (!this.#owner.opened) return undefined
-    const drawn = this.#prekeys.draw('stranger', Date.now())
-    const owner = this.#connections.owner()
-    if (drawn?.few === true && owner !== undefined) {
-      this.#connections.send(owner, encodeMail({ kind: 'prekeysLeft', left: drawn.left }))
-      this.#connections.flush()
-    }
-    return { head: drawn?.head, oneTime: drawn?.oneTime }
+  draw(request: PrekeyDraw) {
+    return this.#owner.opened ? this.#prekeys.draw(request) : undefined
   }
 
   setAccess(rules: AccessRules): void {
@@ -288,7 +270,8 @@ export class RelayMailbox extends EdgeObject<Settings> {
   /** Made at first use, because pings and forwarded puts do not need it. */
   get #machine(): MailboxMachine<Answer> {
     if (this.#made !== undefined) return this.#made
-    this.#made = new MailboxMachine(this.#letters, this.#rules.config, randomIncarnation())
+    const store = new SqliteEnvelopeStore(this.#tables)
+    this.#made = new MailboxMachine(store, this.#rules.config, randomIncarnation())
     const owner = this.#connections.owner()
     if (owner !== undefined) this.#receive({ kind: 'resumed', state: owner.record.state })
     return this.#made
@@ -302,23 +285,23 @@ export class RelayMailbox extends EdgeObject<Settings> {
       const tags = addressTags(headers)
       if (this.#connections.senders >= MAILBOX_SENDERS_MAX) return 'edge-busy'
       if (isAtConnectionLimit(this.ctx, tags, this.#rules.connectionsMax)) return 'edge-busy'
-      this.#connections.accept(socket, newCaller(audience, undefined), tags)
+      this.#connections.accept(socket, newCaller(audience, undefined), headers)
       return undefined
     }
     const hello = helloOf(letters)
     const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
     if (hello === undefined || grant?.length !== GRANT_BYTES) return 'bad-request'
-    this.#acceptOwner(socket, hello, newCaller(audience, grant))
+    this.#acceptOwner(socket, hello, newCaller(audience, grant), headers)
     this.#leases.grant('owner', parseLease(headers.get(LEASE_HEADER)))
     return undefined
   }
 
-  #acceptOwner(socket: WebSocket, hello: HelloFrame, record: CallerRecord): void {
+  #acceptOwner(socket: WebSocket, hello: HelloFrame, record: CallerRecord, headers: Headers): void {
     this.#open()
     const before = this.#connections.owner()
     if (before !== undefined) this.#leave(before, 'superseded')
     const machine = this.#machine
-    const owner = this.#connections.accept(socket, record)
+    const owner = this.#connections.accept(socket, record, headers)
     const ready = {
       kind: 'ready',
       version: WIRE_VERSION,
@@ -338,14 +321,15 @@ export class RelayMailbox extends EdgeObject<Settings> {
   #leave(caller: Caller, code?: RefusalCode, retryAfterMs?: number): void {
     const wasOwner = this.#connections.owner() === caller
     this.#connections.dismiss(caller, code, retryAfterMs)
+    if (wasOwner) this.#expiry.postpone()
     if (wasOwner && this.#made !== undefined) this.#receive({ kind: 'ownerGone' })
   }
 
-  #put(bytes: Uint8Array, audience: Uint8Array, answer: Answer): void {
+  #put(bytes: Uint8Array, origin: PutOrigin, answer: Answer): void {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return answer({ ok: false, reason: 'malformed', retryAfterMs: 0 })
     if (!this.#owner.opened) return answer({ ok: false, reason: 'no-such-mailbox', retryAfterMs: 0 })
-    this.#putQueue.take({ request, audience, answer })
+    this.#putQueue.take({ ...origin, request, answer })
   }
 
   async #renewPass(caller: Caller): Promise<void> {
@@ -359,7 +343,9 @@ export class RelayMailbox extends EdgeObject<Settings> {
     let taken: number | undefined
     for (const effect of this.#machine.receive(input, Date.now())) {
       if (effect.kind === 'taken') taken = effect.letters
-      else this.#perform(effect)
+      else if (effect.kind === 'answer') effect.to(effect.outcome)
+      else if (effect.kind === 'storeFailed') this.#storeFailures++
+      else this.#connections.perform(effect)
     }
     this.#connections.flush()
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
@@ -372,32 +358,10 @@ export class RelayMailbox extends EdgeObject<Settings> {
   }
 
   #open(): void {
+    this.#expiry.postpone()
     if (this.#owner.opened) return
     this.#owner.open()
     this.#notifier?.say()
-  }
-
-  #perform(effect: Exclude<MailboxEffect<Answer>, { kind: 'taken' }>): void {
-    switch (effect.kind) {
-      case 'answer':
-        return effect.to(effect.outcome)
-      case 'push': {
-        const owner = this.#connections.owner()
-        const { id, priority, hour, envelope } = effect.letter
-        const letter = { kind: 'letter', id, priority, hour, cursor: effect.cursor, envelope } as const
-        if (owner !== undefined) this.#connections.send(owner, encodeMail(letter))
-        return
-      }
-      case 'remember': {
-        const owner = this.#connections.owner()
-        if (owner === undefined) return
-        owner.record.state = effect.state
-        return this.#connections.remember(owner)
-      }
-      case 'storeFailed':
-        this.#storeFailures++
-        return
-    }
   }
 }
 

@@ -1,5 +1,5 @@
 // Handles messages on the sockets of a mailbox: splits them into frames, charges the sender, and passes each frame on. Every invalid
-// frame is charged too, and gets a refusal with a code.
+// frame is charged too, and gets a refusal with a code. A few of them close a socket without a pass.
 
 import { PEER_ID_BYTES } from '../../protocol/core/peer-id.ts'
 import { TOKEN_COST } from '../../protocol/core/room/limits.ts'
@@ -8,14 +8,15 @@ import { equalBytes, WireError } from '../../protocol/core/wire/bytes.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
-import { encodeMail, tryDecodeMail } from '../../protocol/mail/frames.ts'
+import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../../protocol/mail/limits.ts'
 import type { SocketRates } from '../../protocol/mail/mailbox/config.ts'
-import { pay, priceOf } from '../../protocol/mail/mailbox/connection.ts'
+import { pay, payForInvalidFrame, priceOf } from '../../protocol/mail/mailbox/connection.ts'
 import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { PutOutcome } from '../../protocol/mail/mailbox/types.ts'
 import type { Caller, MailboxConnections } from './connections.ts'
 import type { PutForwarder } from './put-forwarder.ts'
-import type { Answer } from './put-queue.ts'
+import type { Answer, PutOrigin } from './put-queue.ts'
 
 export interface ReceptionHost {
   /** The id of this mailbox. */
@@ -23,7 +24,7 @@ export interface ReceptionHost {
   readonly rates: SocketRates
   readonly callers: MailboxConnections
   readonly forwarding: PutForwarder
-  put(request: Uint8Array, audience: Uint8Array, answer: Answer): void
+  put(request: Uint8Array, origin: PutOrigin, answer: Answer): void
   took(ids: readonly Uint8Array[]): void
   renewPass(caller: Caller): void
   /** Closes a connection because of what it sent. */
@@ -58,7 +59,10 @@ export class SocketHandler {
     if (!paid.ok) return this.#refuseAll(caller, frames ?? [], type, paid.retryAfterMs)
     if (frames === undefined)
       return this.#refuse(caller, length > MAILBOX_MESSAGE_BYTES_MAX ? 'too-large' : 'malformed', type)
-    for (const frame of frames) this.#frame(caller, frame)
+    for (const frame of frames) {
+      if (this.#host.callers.of(caller.socket) === undefined) break
+      this.#frame(caller, frame)
+    }
     this.#host.forwarding.flush()
   }
 
@@ -81,9 +85,16 @@ export class SocketHandler {
     const mailbox = frame.subarray(MAILBOX_AT, REQUEST_AT)
     const request = frame.subarray(REQUEST_AT)
     const answer = (outcome: PutOutcome) => this.#answer(caller, token, outcome)
-    if (equalBytes(mailbox, this.#host.mailbox))
-      return this.#host.put(request, caller.record.audience, answer)
-    this.#host.forwarding.take(mailbox, caller.record.audience, request, answer)
+    const origin = { audience: caller.record.audience, address: caller.address }
+    const fault = requestFault(request)
+    if (equalBytes(mailbox, this.#host.mailbox)) this.#host.put(request, origin, answer)
+    else if (fault === undefined) this.#host.forwarding.take(mailbox, origin, request, answer)
+    else answer({ ok: false, reason: fault, retryAfterMs: 0 }) // Garbage must not wake other objects.
+    if (fault !== undefined) this.#chargeInvalid(caller)
+  }
+
+  #chargeInvalid(caller: Caller): void {
+    if (!payForInvalidFrame(caller.record, Date.now())) this.#host.expel(caller, 'flooding')
   }
 
   #answer(caller: Caller, token: number, outcome: PutOutcome): void {
@@ -107,7 +118,14 @@ export class SocketHandler {
   #refuse(caller: Caller, code: Refusal, refusedType: number, retryAfterMs = 0): void {
     this.#host.drop(code, caller)
     this.#host.callers.send(caller, encode({ kind: 'refusal', code, refusedType, retryAfterMs }))
+    if (code !== 'rate-limited') this.#chargeInvalid(caller)
   }
+}
+
+function requestFault(request: Uint8Array): 'malformed' | 'too-large' | undefined {
+  const bytes = tryDecodePutRequest(request)?.envelope.length ?? 0
+  if (bytes > MAIL_ENVELOPE_BYTES_MAX) return 'too-large'
+  return MAIL_ENVELOPE_CLASSES.includes(bytes) ? undefined : 'malformed'
 }
 
 function framesIn(message: Uint8Array): readonly Uint8Array[] | undefined {

@@ -47,6 +47,11 @@ export class Tables {
     this.#statements ??= prepareStatements(this.storage)
   }
 
+  async deleteAll(): Promise<void> {
+    await this.storage.deleteAll()
+    this.#statements = undefined
+  }
+
   get statements(): Statements {
     if (this.#statements === undefined) throw new Error('the mailbox is not open')
     return this.#statements
@@ -247,6 +252,7 @@ export class SqliteOwnerStore implements OwnerStore {
   }
 
   #rules(): AccessRules | 'none' {
+    if (!this.#tables.exist) this.#row = undefined
     this.#row ??= this.#tables.exist ? rulesIn(this.#tables.statements.owner.get()) : 'none'
     return this.#row
   }

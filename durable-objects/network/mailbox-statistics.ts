@@ -16,6 +16,7 @@ import type { RelayMailbox } from '../mail/index.ts'
 const TABLE = 'CREATE TABLE IF NOT EXISTS mailboxes (id BLOB PRIMARY KEY NOT NULL) WITHOUT ROWID'
 const HAS_TABLE = "SELECT 1 FROM sqlite_master WHERE name = 'mailboxes'"
 const READ_ALL = 'SELECT id FROM mailboxes'
+const DELETE = 'DELETE FROM mailboxes WHERE id = ?'
 const WRITE = 'INSERT INTO mailboxes (id) VALUES (?)'
 
 interface Member {
@@ -61,6 +62,11 @@ export class MailboxStatistics {
     this.#hasTable = true
     sql.exec(WRITE, id)
     this.#add(id)
+  }
+
+  deleted(id: Uint8Array): void {
+    if (this.#hasTable) this.#storage.sql.exec(DELETE, id)
+    this.#known?.delete(toBase64url(id))
   }
 
   totals(): Promise<MailTotals> {

@@ -43,6 +43,11 @@ export class NetworkRegistry extends EdgeObject<Settings> {
     this.#mailboxes.changed(id)
   }
 
+  /** An abandoned mailbox is deleted. */
+  deleted(id: Uint8Array): void {
+    this.#mailboxes.deleted(id)
+  }
+
   totals(): Promise<MailTotals> {
     return this.#mailboxes.totals()
   }

@@ -46,6 +46,8 @@ export const MAIL_ONE_TIME_KEPT_MAX = MAIL_SIGNED_KEPT_MAX * MAIL_ONE_TIME_MAX
  * reveal replays. Above the limit new ones are refused as `too-much-held`.
  */
 export const MAIL_REMEMBERED_MAX = 8_192
+/** The same for one sender. Four devices that begin a session each week need 40. Above the limit: `too-much-held`. */
+export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
  * Sessions with one peer: two if both sides wrote first at the same time, and two more after a lost state. Above the limit the least
  * recently used one is deleted.

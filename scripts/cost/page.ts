@@ -14,6 +14,7 @@ import {
   DHT,
   DHT_ROWS,
   EVENT_MS,
+  EXPIRY_ROWS,
   KNOWN_ROWS,
   LETTER_BYTES,
   LETTER_ROWS,
@@ -139,7 +140,10 @@ ${perMillion([
   ['alarms', MAILBOXES.alarm],
   ['reports that a mailbox’s figures have changed', MAILBOXES.news],
   ['requests for these figures', MAILBOXES.asked],
-  [`mailboxes opened: ${OPENING_ROWS + KNOWN_ROWS} rows, and ${PUBLISHING_ROWS} for prekeys`, MAILBOXES.open],
+  [
+    `mailboxes opened: ${OPENING_ROWS + EXPIRY_ROWS + KNOWN_ROWS} rows, and ${PUBLISHING_ROWS} for prekeys`,
+    MAILBOXES.open,
+  ],
 ])}
 
 Small mails that arrive together share a row, up to ${MAILBOX_LOT_LETTERS_MAX} of them. If the owner acknowledges them together, that costs one more row. If it acknowledges
@@ -147,6 +151,7 @@ them one by one, each costs a row, because the mailbox writes the others again.
 
 These figures leave out devices. The SDK asks for the recipient’s device list before a mail, which is one more request to the Worker and to an
 object. Each further device has its own mailbox and gets its own copy. A device that connects writes to the list at most once an hour.
+They also leave out the search for abandoned mailboxes: one row a week for the owner’s visit, and one after an alarm that leaves a mailbox empty.
 
 Setting an alarm costs a row. One alarm serves all mails that expire later. So a mailbox whose mails are kept for a week sets one alarm a week. If each mail
 expires earlier than all before it, each sets an alarm, and costs ${LETTER_ROWS.put + LETTER_ROWS.taken + 1} rows instead of ${LETTER_ROWS.put + LETTER_ROWS.taken}.

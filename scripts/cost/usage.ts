@@ -24,11 +24,13 @@ export const ALARM_ROWS = 1
 export const KNOWN_ROWS = 1
 /** Once for each mailbox: its tables, its owner and its permissions. */
 export const OPENING_ROWS = 13
+/** The time at which a mailbox counts as abandoned, and its alarm. */
+export const EXPIRY_ROWS = 1 + ALARM_ROWS
 /** One-time prekeys of a publication. Each is a row. */
 export const PREKEYS = 64
 export const PUBLISHING_ROWS = 1 + PREKEYS
 /** The most bytes on disk for a mailbox with prekeys and without mail. */
-export const MAILBOX_BYTES = 160_000
+export const MAILBOX_BYTES = 168_000
 /** The most bytes that a small mail adds, with its row. */
 export const LETTER_BYTES = 4_700
 
@@ -150,7 +152,7 @@ export const MAILBOXES = {
   open: usageOf({
     workerRequests: 2,
     objectRequests: 3,
-    rowsWritten: OPENING_ROWS + KNOWN_ROWS + PUBLISHING_ROWS,
+    rowsWritten: OPENING_ROWS + EXPIRY_ROWS + KNOWN_ROWS + PUBLISHING_ROWS,
   }),
   connect: usageOf({ workerRequests: 1, objectRequests: 1 }),
   putByRequest: usageOf({ workerRequests: 1, objectRequests: 1, ...put }),

@@ -6,6 +6,7 @@ import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailState } from '../../client/mail/state.ts'
 import type { Changes } from '../../client/mail/storage.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { KIB } from '../../protocol/core/units.ts'
 import { joinBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
@@ -256,6 +257,17 @@ describe('malicious peer', () => {
     expect(bob.received).toHaveLength(3)
     expect(bob.status()?.outbox).toBe(1)
   })
+})
+
+it("malicious peer: names another peer's mailbox, and the receipts go to its own", async () => {
+  const [alice, bob, carol, mallory] = [await opens(), await opens(), await opens(), await newOwner()]
+  const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
+  const targets = new Set<string>()
+  edge.lies.put = (mailbox) => void targets.add(mailbox)
+  for (let n = 0; n < 6; n++) bob.box.home?.letters([await seals({ ...said(n), card: mallory.accessKey })])
+  await alice.mail.send('honest', { to: bob.id })
+  await expect.poll(() => alice.receipts.length).toBeGreaterThan(0)
+  await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
 })
 
 it('inbox: keeps all mail until the first listener is added', async () => {

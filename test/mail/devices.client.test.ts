@@ -3,8 +3,9 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { identitiesIn } from '../../client/node.ts'
+import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -137,4 +138,50 @@ it('block: mail of a peer that one tab blocked reaches no tab and gets no receip
   for (const tab of [first, second]) await expect.poll(tab.messages).toEqual(['unblocked'])
   await expect.poll(() => alice.receipts.at(-1)?.id).toBe(id)
   expect(alice.receipts.filter((receipt) => receipt.id !== id)).toEqual([])
+})
+
+async function openIn(network: string, identity: string): Promise<MailPeer> {
+  const peer = await openMailPeer(edge.url, { network, identity, directory: folder })
+  await hasMailbox(peer)
+  return peer
+}
+
+it('networks: one identity has a separate inbox and outbox in each', async () => {
+  const [alice, bob] = [await openIn('work', 'alice'), await openIn('work', 'bob')]
+  bob.stopListening()
+  await alice.mail.send('unread', { to: bob.id })
+  await expect.poll(() => bob.status()?.inbox).toBe(1)
+  const offline = vi.spyOn(globalThis, 'fetch').mockRejectedValue(new TypeError('offline'))
+  onTestFinished(() => offline.mockRestore())
+  const unsent = codeOf(alice.mail.send('unsent', { to: bob.id }))
+  await expect.poll(() => offline.mock.calls.some(([url]) => String(url).includes(bob.id))).toBe(true)
+  await Promise.all([alice.waypost.close(), bob.waypost.close()])
+  expect(await unsent).toBe('closed')
+  offline.mockRestore()
+
+  const [playingBob, playingAlice] = [await openIn('game', 'bob'), await openIn('game', 'alice')]
+  await playingAlice.mail.send('move', { to: bob.id })
+  await expect.poll(playingBob.messages).toEqual(['move'])
+  const workingBob = await openIn('work', 'bob')
+  await openIn('work', 'alice')
+  await expect.poll(workingBob.messages).toEqual(['unread', 'unsent'])
+  expect(playingBob.messages()).toEqual(['move'])
+})
+
+it('first message: the sender makes a stamp for a one-time prekey after an attacker took the free ones', async () => {
+  const [alice, bob] = [await open('alice'), await open('bob')]
+  for (let n = 0; n < MAILBOX_FREE_DRAWS; n++)
+    await (await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).text()
+  const stampsNeeded: boolean[] = []
+  const realFetch = fetch
+  const observer = vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+    const response = await realFetch(url, init)
+    if (String(url).includes(`${bob.id}/prekeys`))
+      stampsNeeded.push(((await response.clone().json()) as { stampNeeded: boolean }).stampNeeded)
+    return response
+  })
+  onTestFinished(() => observer.mockRestore())
+  await alice.mail.send('hello', { to: bob.id })
+  await expect.poll(bob.messages).toEqual(['hello'])
+  expect(stampsNeeded).toEqual([true, false])
 })

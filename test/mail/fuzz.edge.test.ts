@@ -56,10 +56,11 @@ describe('random socket messages', () => {
     const good = await goodFrames(owner)
     const known = [kept.envelope, goodEnvelope(good)].map(toBase64url)
     let frames = 0
-    for (let round = 0; round < 8; round++) {
-      const socket = round % 2 === 0 ? await MailSocket.sender(owner) : await MailSocket.owner(owner)
+    for (let round = 0; round < 50; round++) {
+      const isOwner = round % 5 === 0
+      const socket = isOwner ? await MailSocket.owner(owner) : await MailSocket.sender(owner)
       // Below the rate limits of a socket, because this test is about parsing.
-      for (let i = 0; i < 120; i++) {
+      for (let i = 0; i < (isOwner ? 92 : 7); i++) {
         if (random.chance(0.02)) socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
         else
           socket.sendBytes(
@@ -68,10 +69,10 @@ describe('random socket messages', () => {
         frames++
       }
       await socket.settled()
-      expect(socket.closed).toBeUndefined()
-      socket.close()
+      if (socket.closed === undefined) socket.close()
+      else expect([isOwner, socket.closed.reason]).toEqual([false, 'flooding'])
     }
-    expect(frames).toBe(960)
+    expect(frames).toBe(1_200)
     const { drops, storeFailures } = await runInDurableObject(mailboxObject(owner.id), (object) =>
       (object as RelayMailbox).probe(),
     )

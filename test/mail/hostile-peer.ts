@@ -7,20 +7,23 @@ import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { type HostileLetter, letterOf } from './hostile-edge.ts'
-import { newOwner } from './participants.ts'
+import { type MailOwner, newOwner } from './participants.ts'
 
-/** Returns a function that seals any content for the victim. */
-export async function attacker(victim: {
-  readonly id: string
-  readonly box: { head: Uint8Array | undefined }
-}) {
+/** Returns a function that seals any content for the victim. `mailbox` is named for answers. */
+export async function attacker(
+  victim: {
+    readonly id: string
+    readonly box: { head: Uint8Array | undefined }
+  },
+  { as, mailbox }: { readonly as?: MailOwner; readonly mailbox?: Uint8Array } = {},
+) {
   const suite = await openSuite()
-  const identity = await newOwner()
+  const identity = as ?? (await newOwner())
   const peer = parsePeerId(victim.id)
   const bundle = await readBundle(suite, victim.box.head as Uint8Array, peer, Date.now())
   if (bundle.kind !== 'bundle') throw new Error(`no bundle: ${bundle.reason}`)
   let correspondence = newCorrespondence(peer, Date.now())
-  const me = { identity: { id: identity.id, key: identity.key }, mailbox: identity.id }
+  const me = { identity: { id: identity.id, key: identity.key }, mailbox: mailbox ?? identity.id }
   return async (content: Content): Promise<HostileLetter> => {
     const how = { nowMs: Date.now(), bundle }
     const sealed = await seal(suite, me, correspondence, encodeContent(content), how)

@@ -7,7 +7,7 @@ import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
-import { MAILBOX_DRAWS_BURST } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
@@ -97,7 +97,7 @@ describe('envelopes over HTTP', () => {
     await deployedWith({ STAMP_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
       const { body } = await ask(pathOf(owner, '/prekeys'))
-      expect(body).toEqual({ bundle: null, challenge: expect.any(String), difficulty: 4 })
+      expect(body).toEqual({ bundle: null, challenge: expect.any(String), difficulty: 4, stampNeeded: false })
       const envelope = newEnvelope()
       const place = { origin: ORIGIN, network: 'default' }
       const proof = await stampProof(owner.id, bytesIn(body.challenge), envelope, place)
@@ -311,11 +311,10 @@ describe('prekeys over HTTP', () => {
   it('prekeys: are not used up by a client that asks again and again', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
-    const asked = Array.from({ length: MAILBOX_DRAWS_BURST + 8 }, () => ask(pathOf(owner, '/prekeys')))
+    const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => ask(pathOf(owner, '/prekeys')))
     const lengths = (await Promise.all(asked)).map(({ body }) => bytesIn(body.bundle).length)
     const drawn = lengths.filter((length) => length > HEAD_BYTES).length
-    expect(drawn).toBeGreaterThanOrEqual(MAILBOX_DRAWS_BURST)
-    expect(drawn).toBeLessThanOrEqual(MAILBOX_DRAWS_BURST + 2)
+    expect(drawn).toBe(MAILBOX_FREE_DRAWS)
   })
 
   it('prekeys: a publication that is altered, forged or of another peer is refused', async () => {

@@ -10,8 +10,8 @@ import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 
 const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'REGISTRIES', DurableObjectNamespace>>
 
-export function mailboxObject(id: Uint8Array | PeerId, network = 'default'): DurableObjectStub {
-  return bindings.MAILBOXES.getByName(mailboxObjectName(network, id))
+export function mailboxObject(id: Uint8Array | PeerId, network = 'default', slot = 0): DurableObjectStub {
+  return bindings.MAILBOXES.getByName(mailboxObjectName(network, id, slot))
 }
 
 /** Returns the registry of a mailbox. */

@@ -289,13 +289,11 @@ describe('mailbox sender', () => {
   it('mailbox sender: puts above the rate limit are refused, and continuing closes the socket as flooding', async () => {
     const owner = await openOwner()
     const sender = await MailSocket.sender(owner)
-    const put = { ...(await putFrame(owner, 7)), envelope: new Uint8Array(9) }
-    const others = Array(63).fill({ kind: 'took', ids: [] })
+    const puts = Array(12).fill(await putFrame(owner, 7))
     try {
-      // Each message costs nine of the 200 tokens. If it is refused, each of its frames counts as one of 1,000 allowed
-      // refusals.
+      // If a message is refused, each of its frames counts as one of 1,000 allowed refusals.
       while (sender.closed === undefined) {
-        for (let i = 0; i < 20; i++) sender.sendTogether([put, ...others])
+        for (let i = 0; i < 20; i++) sender.sendTogether(puts)
         await scheduler.wait(1)
       }
     } catch {

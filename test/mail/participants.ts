@@ -33,8 +33,8 @@ export interface MailOwner {
   readonly accessKey: Uint8Array
 }
 
-export async function newOwner(network = 'default'): Promise<MailOwner> {
-  const key = await nativeSignatures(subtle).signingKey(random(SIZES.signatureSeed))
+export async function newOwner(network = 'default', seed = random(SIZES.signatureSeed)): Promise<MailOwner> {
+  const key = await nativeSignatures(subtle).signingKey(seed)
   const id = await peerIdOf(hash, key.publicKey)
   return { key, id, text: peerIdText(id), network, accessKey: random(32) }
 }

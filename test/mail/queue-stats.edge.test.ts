@@ -304,7 +304,10 @@ describe('reports of a mailbox to its registry', () => {
       if (failures-- > 0) throw new Error('overloaded')
       told++
     }
-    const news = new RegistryNotifier({ getByName: () => ({ changed }) }, { network: 'lossy', id: newPeer() })
+    const news = new RegistryNotifier(
+      { getByName: () => ({ changed, deleted: changed }) },
+      { network: 'lossy', id: newPeer() },
+    )
     news.noted(0)
     expect(failures).toBe(1)
     news.noted(1)

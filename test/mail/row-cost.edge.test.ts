@@ -179,7 +179,7 @@ describe('mailbox rows: setup', () => {
     const rows = await meter(owner)
     await allows(owner)
     await known(owner)
-    expect(await rows()).toEqual({ statements: OPENING_ROWS, alarms: 0, figures: KNOWN_ROWS })
+    expect(await rows()).toEqual({ statements: OPENING_ROWS, alarms: 1, figures: KNOWN_ROWS })
     await publishes(owner, await publicationOf(owner, PREKEYS))
     expect(await rows()).toEqual({ statements: PUBLISHING_ROWS, alarms: 0, figures: 0 })
   })
@@ -224,7 +224,7 @@ describe('mailbox rows: the alarm', () => {
     expect(await rows()).toEqual({ statements: 3, alarms: 3, figures: 0 })
   })
 
-  it('mailbox alarm: is not set again if no envelope is left', async () => {
+  it('mailbox alarm: is set for the expiry of the mailbox if no envelope is left', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const request = await contactPut(owner)
@@ -235,6 +235,6 @@ describe('mailbox rows: the alarm', () => {
     await home.settled()
     await rows()
     expect(await runDurableObjectAlarm(mailboxObject(owner.id, owner.network))).toBe(true)
-    expect(await rows()).toEqual({ statements: 0, alarms: 0, figures: 0 })
+    expect(await rows()).toEqual({ statements: 0, alarms: 1, figures: 0 })
   })
 })

@@ -64,7 +64,7 @@ describe('monthly bill', () => {
   it('bill: equals a calculation by hand for the rows of a chat with 1,000 users', () => {
     const [chat] = APPLICATIONS
     const letters = 1_000 * 30 * 20 * 2
-    const [alarms, opening] = [1_000 * 30, 1_000 * (14 + 65)]
+    const [alarms, opening] = [1_000 * 30, 1_000 * (16 + 65)]
     expect(monthOf(chat!).rowsWritten).toBe(letters + alarms + opening)
   })
 

@@ -12,7 +12,13 @@ import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-r
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
-import type { AccessRules, PutOutcome, StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
+import type {
+  AccessRules,
+  PrekeyDraw,
+  PrekeyDrawResult,
+  PutOutcome,
+  StoredEnvelope,
+} from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { accessMode, splitCredentials } from '../core/access/authorization.ts'
 import { passCode } from '../core/admission.ts'
@@ -28,6 +34,7 @@ export interface MailboxStub extends LeaseStub {
   put(
     audience: Uint8Array,
     request: Uint8Array,
+    address: string | undefined,
   ): Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }>
   /** Returns undefined if the cursor is invalid. */
   page(
@@ -47,9 +54,7 @@ export interface MailboxStub extends LeaseStub {
   publish(publication: Uint8Array): Promise<number>
   opened(): Promise<boolean>
   /** Returns undefined if the mailbox does not exist. */
-  draw(): Promise<
-    { readonly head: Uint8Array | undefined; readonly oneTime: Uint8Array | undefined } | undefined
-  >
+  draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
   addDevice(id: string): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>

@@ -36,6 +36,7 @@ import {
   refuseUnlessOwner,
   stampAudience,
 } from './admission.ts'
+import { senderAddress } from './sender.ts'
 
 const StoredEnvelope = object(
   { id: base64url, known: described('It had been stored before', flag), expiresAt: ms },
@@ -141,7 +142,7 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const { outcome, id } = await stub.put(await stampAudience(c), body)
+  const { outcome, id } = await stub.put(await stampAudience(c), body, await senderAddress(c))
   if (!outcome.ok) {
     const { reason, retryAfterMs } = outcome
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })

@@ -17,7 +17,7 @@ import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
-import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
+import type { AccessRules, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { AUDIENCE_HEADER, HELLO_HEADER } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
 import { refusalOnSocket } from '../core/admission.ts'
@@ -41,6 +41,7 @@ import {
   only,
   peerId,
   type TypeOf,
+  text,
 } from '../core/schema.ts'
 import {
   admitSocket,
@@ -52,9 +53,15 @@ import {
   registerDevice,
   stampAudience,
 } from './admission.ts'
+import { prekeyDrawOf } from './sender.ts'
 
 const DrawnPrekeys = object(
-  { bundle: nullable(base64url), challenge: base64url, difficulty: count },
+  {
+    bundle: nullable(base64url),
+    challenge: base64url,
+    difficulty: count,
+    stampNeeded: described('Ask again with `stamp` to get a one-time prekey', flag),
+  },
   'DrawnPrekeys',
 )
 const DeviceList = object(
@@ -123,6 +130,10 @@ export const mailboxRoutes: Routes = {
     query: {
       ...query,
       challenge: described('A new challenge alone. It uses up no prekey', only('only')),
+      stamp: described(
+        '`<challenge>.<stamp>` in base64url, for an empty envelope',
+        text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
+      ),
     },
     answers: { 200: json('Each one-time prekey is given once', DrawnPrekeys) },
     errors: { 404: ['no-such-mailbox'] },
@@ -208,17 +219,25 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   if (stub === undefined) return refuseUnknownDevice(c)
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
-  const drawn = isChallengeOnly ? (await stub.opened()) && {} : await stub.draw()
+  const resource = await mailResource(hash, await stampAudience(c), id)
+  const drawn = isChallengeOnly
+    ? (await stub.opened()) && {}
+    : await stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, resource }))
   if (!drawn)
     return refuse(c, 404, 'no-such-mailbox', 'this mailbox does not exist; its owner must open it first')
-  const { head, oneTime }: { head?: Uint8Array | undefined; oneTime?: Uint8Array | undefined } = drawn
+  const { head, oneTime, stampNeeded = false }: PrekeyDrawResult = drawn
 
   const nowMs = Date.now()
   const difficulty = bits(nowMs, extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs))
-  const terms = { scope: SCOPE.mail, resource: await mailResource(hash, await stampAudience(c), id) }
+  const terms = { scope: SCOPE.mail, resource }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
-  const body: TypeOf<typeof DrawnPrekeys> = { bundle, challenge: toBase64url(challenge), difficulty }
+  const body: TypeOf<typeof DrawnPrekeys> = {
+    bundle,
+    challenge: toBase64url(challenge),
+    difficulty,
+    stampNeeded,
+  }
   return c.json(body, 200, NO_STORE)
 }
 

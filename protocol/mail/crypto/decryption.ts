@@ -30,6 +30,7 @@ import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero, parsed, readU48 } from './layout.ts'
 import {
   canRemember,
+  canRememberSender,
   findOneTime,
   forgetOldPrekeys,
   isRemembered,
@@ -241,6 +242,8 @@ async function openFirst(
   const begun = await introduced(suite, me.id, prekeys, found, envelope, nowMs)
   if (typeof begun === 'string') return dropped(begun)
   const { from, mailbox, session } = begun
+  const { oneTimeId } = found.address
+  if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) return dropped('too-much-held')
   // Each device of the sender names its own mailbox, and has its own correspondence.
   const known = me.correspondences.find(
     (one) => equalBytes(one.peer, from) && equalBytes(one.mailbox ?? mailbox, mailbox),
@@ -248,7 +251,7 @@ async function openFirst(
   const correspondence = { ...(known ?? newCorrespondence(from, nowMs)), mailbox }
   const opened = await openOn(suite, me, { correspondence, session, turn: 0, number }, salt, envelope, nowMs)
   if (opened.kind === 'drop') return opened
-  return { ...opened, prekeys: spent(prekeys, found.signed, found.address.oneTimeId, id), introduced: true }
+  return { ...opened, prekeys: spent(prekeys, found.signed, oneTimeId, id, from), introduced: true }
 }
 
 interface Found {

@@ -10,6 +10,7 @@ import {
   MAIL_ONE_TIME_MAX,
   MAIL_PREKEY_MS,
   MAIL_REMEMBERED_MAX,
+  MAIL_REMEMBERED_OF_PEER_MAX,
   MAIL_REPEAT_MS,
   MAIL_SIGNED_KEPT_MAX,
 } from '../limits.ts'
@@ -34,6 +35,7 @@ export interface OneTimePrekey {
 
 /** A session that began without a one-time prekey. It is remembered until its signed prekey is erased. */
 export interface Remembered {
+  /** The first 10 bytes of the session's id, then the first 6 of the sender's. */
   readonly session: Uint8Array
   readonly eraseHour: number
 }
@@ -53,6 +55,8 @@ export interface Published {
 }
 
 export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], remembered: [] }
+const SESSION_PREFIX_BYTES = 10
+const SENDER_PREFIX_BYTES = 6
 const LINGER_HOURS = (MAIL_REPEAT_MS + MAIL_LATE_MS) / HOUR_MS
 
 /** Makes a new signed prekey, and one-time prekeys for it. Earlier prekeys stay until no message for them can arrive. */
@@ -158,11 +162,19 @@ export function findOneTime({ oneTime }: Prekeys, id: Uint8Array): OneTimePrekey
 }
 
 export function isRemembered({ remembered }: Prekeys, session: Uint8Array): boolean {
-  return remembered.some((one) => equalBytes(one.session, session))
+  const prefix = session.subarray(0, SESSION_PREFIX_BYTES)
+  return remembered.some((one) => equalBytes(one.session.subarray(0, SESSION_PREFIX_BYTES), prefix))
 }
 
 export function canRemember({ remembered }: Prekeys): boolean {
   return remembered.length < MAIL_REMEMBERED_MAX
+}
+
+/** Returns false if the sender has used up its share of the remembered sessions. */
+export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): boolean {
+  const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
+  const own = remembered.filter((one) => equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix))
+  return own.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
 /** Removes the one-time prekey that began a session. Without one, remembers the session, so that it cannot begin twice. */
@@ -170,10 +182,15 @@ export function spent(
   prekeys: Prekeys,
   signed: SignedPrekey,
   oneTimeId: Uint8Array,
-  session: Uint8Array,
+  sessionId: Uint8Array,
+  sender: Uint8Array,
 ): Prekeys {
   if (!isZero(oneTimeId))
     return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
+  const session = concat([
+    sessionId.subarray(0, SESSION_PREFIX_BYTES),
+    sender.subarray(0, SENDER_PREFIX_BYTES),
+  ])
   const remembered = [...prekeys.remembered, { session, eraseHour: signed.eraseHour }]
   return { ...prekeys, remembered }
 }

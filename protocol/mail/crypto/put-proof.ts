@@ -13,7 +13,7 @@ import { isStamped, stampPlace } from '../../core/crypto/admission/proof-of-work
 import type { AdmissionRefusal } from '../../core/crypto/admission/refusals.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
-import { Writer } from '../../core/wire/bytes.ts'
+import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
 import type { MailRefusal } from '../frame-types.ts'
 import { LETTER_ID_BYTES, type Proof } from '../frames.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
@@ -72,6 +72,19 @@ export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Arr
   return hash.sha256(STAMP, audience, mailbox)
 }
 
+/** A stamp for a one-time prekey covers these bytes instead of an envelope. */
+export const PREKEY_STAMP_CONTENT = new Uint8Array()
+
+/** Shortens the keyed hash of a network address to 1 to 65,535. The result differs between mailboxes. */
+export async function senderSource(
+  hash: Hash,
+  mailbox: Uint8Array,
+  address: string | undefined,
+): Promise<number | undefined> {
+  if (address === undefined) return undefined
+  return new Reader(await hash.sha256(mailbox, utf8(address))).u16() || 1
+}
+
 /** The data with which a mailbox checks proofs. */
 export interface ProofDesk {
   readonly hash: Hash
@@ -83,6 +96,7 @@ export interface ProofDesk {
 
 export interface Proven {
   readonly sender: SenderKind
+  readonly source?: number | undefined
   /** The envelope's id. */
   readonly id: Uint8Array
 }
@@ -112,7 +126,7 @@ export async function verifyProof(
   return verifyStamp(desk, proof, envelope, nowMs)
 }
 
-async function verifyStamp(
+export async function verifyStamp(
   { hash, ring, resource }: ProofDesk,
   { challenge: bytes, stamp }: Extract<Proof, { kind: 'stamp' }>,
   envelope: Uint8Array,

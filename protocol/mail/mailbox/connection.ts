@@ -8,7 +8,7 @@ import { REFUSALS_PER_SECOND, TOKEN_COST } from '../../core/room/limits.ts'
 import { Reader, Writer } from '../../core/wire/bytes.ts'
 import { FRAME } from '../../core/wire/frame-registry.ts'
 import type { SocketRates } from './config.ts'
-import { MAILBOX_REFUSALS_BURST } from './limits.ts'
+import { MAILBOX_INVALID_FRAMES_MAX, MAILBOX_REFUSALS_BURST } from './limits.ts'
 
 export interface CallerRecord {
   /** True for the owner, false for a sender. */
@@ -104,4 +104,13 @@ export function pay(
   if (!patience.ok) return 'flooding'
   caller.refusalsPaidUntilMs = patience.paidUntilMs
   return { ok: false, retryAfterMs: Math.max(...[tokens, room].map((t) => (t.ok ? 0 : t.retryAfterMs))) }
+}
+
+/** Charges an invalid frame. Returns false if the socket must close. The blacklist deals with owners. */
+export function payForInvalidFrame(caller: CallerRecord, nowMs: number): boolean {
+  if (caller.isOwner) return true
+  const cost = MAILBOX_REFUSALS_BURST / MAILBOX_INVALID_FRAMES_MAX
+  const patience = take(caller.refusalsPaidUntilMs, PATIENCE, cost, nowMs)
+  if (patience.ok) caller.refusalsPaidUntilMs = patience.paidUntilMs
+  return patience.ok
 }

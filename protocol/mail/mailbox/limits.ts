@@ -1,7 +1,7 @@
 // Limits of a mailbox and of its owner's socket. Each comment says why, and what happens above the limit.
 
 import { KIB, MIB } from '../../core/units.ts'
-import { MAIL_ENVELOPE_BYTES_MAX } from '../limits.ts'
+import { MAIL_ENVELOPE_BYTES_MAX, MAIL_TTL_MS } from '../limits.ts'
 
 /** Bytes of a message on a mailbox socket: the largest envelope, and the other fields of a `put`. Above: `too-large`. */
 export const MAILBOX_MESSAGE_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX + KIB
@@ -19,6 +19,16 @@ export const MAILBOX_BYTES_MAX = 64 * MIB
 export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 /** The share that all strangers can fill, whatever priority they choose. Three quarters are left for contacts. */
 export const MAILBOX_STRANGERS_SHARE = 0.25
+/** The part of the strangers' space that one network address can fill. Above: `over-quota`. */
+export const MAILBOX_SOURCE_SHARE = 0.25
+/** The part of the strangers' rate limits that one network address can use. Above: `rate-limited`. */
+export const MAILBOX_SOURCE_RATE_SHARE = 0.5
+/** A short first message has this size. Envelopes above it count as large. */
+export const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
+/** The part of the strangers' space that large envelopes can fill. Above: `over-quota`. */
+export const MAILBOX_LARGE_SHARE = 0.5
+/** A large envelope of a stranger lives at most as long as the default. A longer TTL is shortened. */
+export const MAILBOX_LARGE_TTL_MS = MAIL_TTL_MS
 
 /**
  * Envelopes and bytes per second from all contacts, and their bursts. A busy conversation causes a burst, and so does a queue that filled
@@ -104,6 +114,10 @@ export const MAILBOX_PREKEYS_MAX = 128
 /** One-time prekeys that strangers can draw per second, and their burst. Above: they get only the signed prekey. */
 export const MAILBOX_DRAWS_PER_SECOND = 1 / 10
 export const MAILBOX_DRAWS_BURST = 32
+/** One-time prekeys for one network address between two publications. Above: only the signed prekey. */
+export const MAILBOX_SOURCE_DRAWS_MAX = 8
+/** One-time prekeys that need no work after a publication. Above: each needs a stamp. */
+export const MAILBOX_FREE_DRAWS = 16
 /** The mailbox notifies the owner when a draw leaves this many one-time prekeys or fewer. */
 export const MAILBOX_PREKEYS_LOW = 16
 
@@ -112,3 +126,10 @@ export const MAILBOX_PREKEYS_LOW = 16
  * counts a batch once. A mailbox counts each frame in it, because it answers each.
  */
 export const MAILBOX_REFUSALS_BURST = 1_000
+/** Invalid frames that use up this allowance, on a socket without a pass. Above: closed as `flooding`. */
+export const MAILBOX_INVALID_FRAMES_MAX = 8
+
+/** An empty mailbox is deleted if its owner was away for this long. Its prekeys expired two months before. */
+export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000
+/** The owner's last visit is stored with this precision, because each write costs a row. */
+export const MAILBOX_VISIT_PRECISION_MS = 7 * 24 * 3_600_000

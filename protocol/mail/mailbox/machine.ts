@@ -29,7 +29,7 @@ import {
   MAILBOX_STORE_REST_MS,
 } from './limits.ts'
 import { Owner } from './owner-connection.ts'
-import { endOf, faultOf, HOUR_MS, Intake, refused, type Sitting } from './put-validation.ts'
+import { allowedTtlMs, endOf, faultOf, HOUR_MS, Intake, refused, type Sitting } from './put-validation.ts'
 import type {
   EnvelopeHead,
   EnvelopeStore,
@@ -180,7 +180,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
     const fresh = new Map<string, StoredEnvelope>()
     const outcomes = puts.map((put) => this.#decide(put, sitting, fresh, nowMs))
     const stored = this.#insert([...fresh.values()])
-    if (stored) this.#intake.end(sitting)
+    if (stored) this.#intake.end(sitting, nowMs)
     for (const [at, { origin, id, priority }] of puts.entries()) {
       let outcome = outcomes[at] as PutOutcome
       if (outcome.ok && !stored && fresh.has(keyOf(id))) outcome = refused('internal', MAILBOX_STORE_REST_MS)
@@ -202,15 +202,16 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
     if (expiresAtMs !== undefined) return { ok: true, known: true, expiresAtMs }
     const refusal = sitting.admit(put, nowMs)
     if (refusal !== undefined) return refusal
-    const { sender, priority, envelope } = put
+    const { sender, source, priority, envelope } = put
     const letter: StoredEnvelope = {
       seq: this.#seq + fresh.size + 1,
       id: put.id.slice(), // A view would keep the whole request in memory.
       priority,
       sender,
+      source,
       bytes: envelope.length,
       hour: Math.floor(nowMs / HOUR_MS),
-      expiresAtMs: endOf(put.ttlMs, nowMs),
+      expiresAtMs: endOf(allowedTtlMs(put), nowMs),
       envelope,
     }
     fresh.set(key, letter)

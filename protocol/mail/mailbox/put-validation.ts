@@ -1,7 +1,7 @@
 // Accepts or refuses puts. Puts that arrived together share the space and the rate limits. Accepted
 // puts are charged only after the store has succeeded.
 
-import { FULL, type Rate, take } from '../../core/rate-limit/token-bucket.ts'
+import { FULL, take } from '../../core/rate-limit/token-bucket.ts'
 import type { MailRefusal } from '../frame-types.ts'
 import { LETTER_ID_BYTES } from '../frames.ts'
 import {
@@ -11,7 +11,12 @@ import {
   MAIL_TTL_MOST_MS,
 } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
-import { MAILBOX_FULL_RETRY_MS } from './limits.ts'
+import {
+  MAILBOX_FULL_RETRY_MS,
+  MAILBOX_LARGE_TTL_MS,
+  MAILBOX_SMALL_BYTES_MAX,
+  MAILBOX_SOURCE_RATE_SHARE,
+} from './limits.ts'
 import type { Usage } from './quota.ts'
 import type { Put, PutOutcome, SenderKind } from './types.ts'
 
@@ -41,7 +46,15 @@ export function endOf(ttlMs: number, nowMs: number): number {
   return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
-/** Token buckets of one kind of sender (token-bucket.ts). */
+/** Returns the TTL that a put gets. It is shorter for a large envelope of a stranger. */
+export function allowedTtlMs({ sender, envelope, ttlMs }: Put<unknown>): number {
+  const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
+  return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
+}
+
+type Payer = SenderKind | number
+
+/** Token buckets of one kind of sender, or of one source (token-bucket.ts). */
 interface Paid {
   readonly letters: number
   readonly bytes: number
@@ -49,10 +62,7 @@ interface Paid {
 
 export class Intake {
   readonly #config: MailboxConfig
-  #paid: Readonly<Record<SenderKind, Paid>> = {
-    contact: { letters: FULL, bytes: FULL },
-    stranger: { letters: FULL, bytes: FULL },
-  }
+  #paid = new Map<Payer, Paid>()
 
   constructor(config: MailboxConfig) {
     this.#config = config
@@ -60,46 +70,53 @@ export class Intake {
 
   /** Begins a decision on puts that arrived together. `usage` is the space that is used already. */
   begin(usage: Usage): Sitting {
-    return new Sitting(this.#config, usage.copy(), { ...this.#paid })
+    return new Sitting(this.#config, usage.copy(), new Map(this.#paid))
   }
 
   /** Charges the accepted puts. Call this after they were stored. */
-  end(sitting: Sitting): void {
-    this.#paid = { ...sitting.paid }
+  end(sitting: Sitting, nowMs: number): void {
+    this.#paid = sitting.paid
+    for (const [payer, { letters, bytes }] of this.#paid)
+      if (Math.max(letters, bytes) <= nowMs) this.#paid.delete(payer)
   }
 }
 
 export class Sitting {
   readonly #config: MailboxConfig
   readonly #usage: Usage
-  readonly paid: Record<SenderKind, Paid>
+  readonly paid: Map<Payer, Paid>
 
-  constructor(config: MailboxConfig, usage: Usage, paid: Record<SenderKind, Paid>) {
+  constructor(config: MailboxConfig, usage: Usage, paid: Map<Payer, Paid>) {
     this.#config = config
     this.#usage = usage
     this.paid = paid
   }
 
   /** Returns undefined if the put is accepted. Space is checked first, so a full mailbox does not use up the rate limit. */
-  admit({ sender, priority, envelope }: Put<unknown>, nowMs: number): Refused | undefined {
-    const measured = { sender, priority, bytes: envelope.length }
+  admit({ sender, source, priority, envelope }: Put<unknown>, nowMs: number): Refused | undefined {
+    const measured = { sender, source, priority, bytes: envelope.length }
     const most = { letters: this.#config.lettersMax, bytes: this.#config.bytesMax }
     if (!this.#usage.hasRoomFor(measured, most)) return refused('over-quota', MAILBOX_FULL_RETRY_MS)
-    const tooFast = this.#pay(sender, envelope.length, nowMs)
+    const tooFast = this.#pay(sender, source, envelope.length, nowMs)
     if (tooFast === undefined) this.#usage.add(measured)
     return tooFast
   }
 
-  #pay(sender: SenderKind, bytes: number, nowMs: number): Refused | undefined {
+  #pay(sender: SenderKind, source: number | undefined, bytes: number, nowMs: number): Refused | undefined {
     const rates = this.#config.rates[sender]
-    const paid = this.paid[sender]
-    const draw = (paidUntilMs: number, rate: Rate, cost: number) => take(paidUntilMs, rate, cost, nowMs)
-    const [byLetters, byBytes] = [draw(paid.letters, rates.letters, 1), draw(paid.bytes, rates.bytes, bytes)]
-    if (byLetters.ok && byBytes.ok) {
-      this.paid[sender] = { letters: byLetters.paidUntilMs, bytes: byBytes.paidUntilMs }
-      return undefined
+    const charged = new Map<Payer, Paid>()
+    for (const payer of source === undefined ? [sender] : [source, sender]) {
+      const paid = this.paid.get(payer) ?? { letters: FULL, bytes: FULL }
+      const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
+      const byLetters = take(paid.letters, rates.letters, 1 / share, nowMs)
+      const byBytes = take(paid.bytes, rates.bytes, bytes / share, nowMs)
+      if (!byLetters.ok || !byBytes.ok) {
+        const waits = [byLetters, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
+        return refused('rate-limited', Math.max(...waits))
+      }
+      charged.set(payer, { letters: byLetters.paidUntilMs, bytes: byBytes.paidUntilMs })
     }
-    const waits = [byLetters, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
-    return refused('rate-limited', Math.max(...waits))
+    for (const [payer, paid] of charged) this.paid.set(payer, paid)
+    return undefined
   }
 }

@@ -2,7 +2,13 @@
 // never evicted, because their senders got a confirmation.
 
 import { PRIORITIES, type Priority } from '../../core/priority-queue.ts'
-import { MAILBOX_SHARES, MAILBOX_STRANGERS_SHARE } from './limits.ts'
+import {
+  MAILBOX_LARGE_SHARE,
+  MAILBOX_SHARES,
+  MAILBOX_SMALL_BYTES_MAX,
+  MAILBOX_SOURCE_SHARE,
+  MAILBOX_STRANGERS_SHARE,
+} from './limits.ts'
 import type { EnvelopeHead } from './types.ts'
 
 interface Amount {
@@ -10,7 +16,7 @@ interface Amount {
   bytes: number
 }
 
-export type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'bytes'>
+export type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
 
 const nothing = (): Record<Priority, Amount> => ({
   critical: { letters: 0, bytes: 0 },
@@ -22,11 +28,21 @@ const nothing = (): Record<Priority, Amount> => ({
 /** Envelopes of strangers count as `low`, whatever their priority. So a flood cannot fill the space for urgent messages. */
 const countedAs = ({ priority, sender }: Measured): Priority => (sender === 'stranger' ? 'low' : priority)
 
+type Group = number | 'large'
+
+/** Returns the groups of a stranger's envelope. Each can fill only a part of the strangers' share. */
+function groupsOf({ sender, source, bytes }: Measured): Group[] {
+  if (sender !== 'stranger') return []
+  const groups: Group[] = source === undefined ? [] : [source]
+  return bytes > MAILBOX_SMALL_BYTES_MAX ? [...groups, 'large'] : groups
+}
+
 export class Usage {
   readonly total: Amount = { letters: 0, bytes: 0 }
   readonly strangers: Amount = { letters: 0, bytes: 0 }
   readonly of = nothing()
   readonly #counted = nothing()
+  #groups = new Map<Group, Readonly<Amount>>()
 
   add(letter: Measured): void {
     this.#change(letter, 1)
@@ -44,6 +60,7 @@ export class Usage {
       Object.assign(copy.of[priority], this.of[priority])
       Object.assign(copy.#counted[priority], this.#counted[priority])
     }
+    copy.#groups = new Map(this.#groups)
     return copy
   }
 
@@ -55,6 +72,12 @@ export class Usage {
     const fits = (used: Readonly<Amount>, share: number) =>
       used.letters + 1 <= most.letters * share && used.bytes + letter.bytes <= most.bytes * share
     if (letter.sender === 'stranger' && !fits(this.strangers, MAILBOX_STRANGERS_SHARE)) return false
+    for (const group of groupsOf(letter)) {
+      const used = this.#groups.get(group)
+      const part = group === 'large' ? MAILBOX_LARGE_SHARE : MAILBOX_SOURCE_SHARE
+      // The first envelope of a group fits even in the smallest mailbox.
+      if (used !== undefined && !fits(used, MAILBOX_STRANGERS_SHARE * part)) return false
+    }
     const fromHere = { ...this.total }
     for (const each of PRIORITIES) {
       if (!fits(fromHere, MAILBOX_SHARES[each])) return false
@@ -66,6 +89,11 @@ export class Usage {
   }
 
   #change(letter: Measured, by: 1 | -1): void {
+    for (const group of groupsOf(letter)) {
+      const { letters = 0, bytes = 0 } = this.#groups.get(group) ?? {}
+      if (letters + by === 0) this.#groups.delete(group)
+      else this.#groups.set(group, { letters: letters + by, bytes: bytes + by * letter.bytes })
+    }
     const amounts = [this.total, this.of[letter.priority], this.#counted[countedAs(letter)]]
     if (letter.sender === 'stranger') amounts.push(this.strangers)
     for (const amount of amounts) {

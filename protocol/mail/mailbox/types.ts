@@ -15,6 +15,8 @@ export interface EnvelopeHead {
   readonly id: Uint8Array
   readonly priority: Priority
   readonly sender: SenderKind
+  /** A hash of a stranger's network address, 1 to 65,535. Absent if addresses are not limited. */
+  readonly source?: number | undefined
   readonly bytes: number
   /** When it was stored, in hours since 1970. */
   readonly hour: number
@@ -79,6 +81,7 @@ export interface Put<Origin> {
   readonly origin: Origin
   readonly id: Uint8Array
   readonly sender: SenderKind
+  readonly source?: number | undefined
   readonly priority: Priority
   readonly ttlMs: number
   readonly envelope: Uint8Array
@@ -122,4 +125,19 @@ export interface Page {
   readonly cursor: Uint8Array
   /** True if there is a next page now. */
   readonly more: boolean
+}
+
+/** A request for a one-time prekey. */
+export interface PrekeyDraw {
+  /** As in `EnvelopeHead`. */
+  readonly source: number | undefined
+  /** The challenge for which the request has a valid stamp. */
+  readonly challenge: string | undefined
+}
+
+export interface PrekeyDrawResult {
+  readonly head?: Uint8Array | undefined
+  readonly oneTime?: Uint8Array | undefined
+  /** A request with a new stamp may get a one-time prekey. */
+  readonly stampNeeded?: boolean
 }

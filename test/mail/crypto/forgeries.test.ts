@@ -9,7 +9,11 @@ import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/en
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { Session, Speaking } from '../../../protocol/mail/crypto/session.ts'
 import { newCorrespondence, seal } from '../../../protocol/mail/crypto/session-record.ts'
-import { MAIL_REMEMBERED_MAX, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
+import {
+  MAIL_REMEMBERED_MAX,
+  MAIL_REMEMBERED_OF_PEER_MAX,
+  MAIL_SKIPPED_MAX,
+} from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
 
@@ -293,3 +297,18 @@ describe('correspondent', () => {
     }
   })
 })
+
+it('unknown sender: one identity cannot fill the list of known sessions, and ten newcomers get through', async () => {
+  const { alice: mallory, bob } = await pairOf(suite)
+  const room = MAIL_REMEMBERED_OF_PEER_MAX + 10
+  const other = { session: new Uint8Array(16), eraseHour: 600_000 }
+  bob.prekeys = { ...bob.prekeys, remembered: Array(MAIL_REMEMBERED_MAX - room).fill(other) }
+  for (let n = 0; n < room; n++) {
+    mallory.loses()
+    await bob.reads(await mallory.writes(bob, 'again', { oneTime: false }))
+  }
+  for (let n = 10; n < 20; n++) {
+    const newcomer = await Correspondent.no(suite, n, 0)
+    expect(await bob.reads(await newcomer.writes(bob, 'hello', { oneTime: false }))).toBe('hello')
+  }
+}, 60_000)

@@ -8,7 +8,7 @@ import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts
 import { MAILBOX_SHARES } from '../../../protocol/mail/mailbox/limits.ts'
 import { Usage } from '../../../protocol/mail/mailbox/quota.ts'
 import type { PutOutcome } from '../../../protocol/mail/mailbox/types.ts'
-import { Box, FREE, idOf, KIB, type PutFields, UNPACED } from './mailbox.ts'
+import { Box, DAY_MS, FREE, idOf, KIB, type PutFields, UNPACED } from './mailbox.ts'
 
 const reasonOf = (outcome: PutOutcome) => (outcome.ok ? 'ok' : outcome.reason)
 
@@ -175,5 +175,25 @@ describe('mailbox rate limit', () => {
     expect(flood(small, 1, {})).toEqual({ kept: 1_000, why: 'rate-limited' })
     const large = new Box({ bytesMax: 2 ** 30 })
     expect(flood(large, 1, { bytes: 256 * KIB })).toEqual({ kept: 64, why: 'rate-limited' })
+  })
+})
+
+describe('one attacker among unknown senders', () => {
+  const first = { sender: 'stranger', bytes: 16 * KIB, ttlMs: 30 * DAY_MS } as const
+
+  it('mailbox quota: large envelopes from many addresses leave room for ten newcomers, and expire first', () => {
+    const box = new Box(UNPACED)
+    for (let n = 100; n < 164; n++) box.put(n, { ...first, source: n, bytes: 256 * KIB })
+    for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
+    box.put(11, { ...first, sender: 'contact', bytes: 256 * KIB })
+    box.waits(8 * DAY_MS)
+    expect(box.stored()).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11])
+    expect(flood(box, 200, { ...first, source: 100, bytes: 256 * KIB }).kept).toBe(16)
+  })
+
+  it('mailbox rate limit: one address leaves enough for ten newcomers', () => {
+    const box = new Box()
+    expect(flood(box, 100, { ...first, source: 100 }).why).toBe('rate-limited')
+    for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
   })
 })

@@ -1,0 +1,62 @@
+// Decides when a mailbox is abandoned, so that its storage and its registry entry can be deleted.
+
+import { MAILBOX_ABANDONED_MS, MAILBOX_VISIT_PRECISION_MS } from '../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
+import type { Alarm } from '../core/alarm.ts'
+import { storedDevices } from './device-store.ts'
+import type { MailboxNamespace } from './put-forwarder.ts'
+import type { RegistryNotifier } from './registry-notifier.ts'
+
+const KEY = 'abandonedAtMs'
+
+export class MailboxExpiry {
+  readonly #ctx: DurableObjectState
+  readonly #alarm: Alarm
+  readonly #mailboxes: MailboxNamespace
+  readonly #notifier: RegistryNotifier | undefined
+
+  constructor(
+    ctx: DurableObjectState,
+    alarm: Alarm,
+    mailboxes: MailboxNamespace,
+    notifier: RegistryNotifier | undefined,
+  ) {
+    this.#ctx = ctx
+    this.#alarm = alarm
+    this.#mailboxes = mailboxes
+    this.#notifier = notifier
+  }
+
+  /** Notes a visit of the owner. Returns the time from which the mailbox counts as abandoned. */
+  postpone(): number {
+    const { kv } = this.#ctx.storage
+    const storedMs = kv.get<number>(KEY) ?? 0
+    if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return storedMs
+    const atMs = Date.now() + MAILBOX_ABANDONED_MS + MAILBOX_VISIT_PRECISION_MS
+    kv.put(KEY, atMs)
+    this.#alarm.noLaterThan(atMs)
+    return atMs
+  }
+
+  /** Calls `erase` if the mailbox is abandoned, or sets the next alarm. The mailbox must be empty. */
+  async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
+    const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(KEY)) ?? this.postpone()
+    if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
+    // No put may be confirmed between this decision and the deletion.
+    await this.#ctx.blockConcurrencyWhile(async () => {
+      if (await this.#unregister().catch(() => false)) await erase()
+      else this.#alarm.noLaterThan(Date.now() + MAILBOX_VISIT_PRECISION_MS)
+    })
+  }
+
+  /** The first device's mailbox has the device list and the registry entry. Returns false while other devices need them. */
+  async #unregister(): Promise<boolean> {
+    const place = placeOf(this.#ctx.id.name)
+    if (place === undefined || this.#ctx.id.name !== mailboxObjectName(place.network, place.id)) return true
+    for (let slot = 1; slot < storedDevices(this.#ctx.storage).length; slot++)
+      if (await this.#mailboxes.getByName(mailboxObjectName(place.network, place.id, slot)).opened())
+        return false
+    await this.#notifier?.unregister()
+    return true
+  }
+}

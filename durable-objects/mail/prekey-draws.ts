@@ -1,0 +1,49 @@
+// Shares one-time prekeys among senders. The draws since the last publication are stored, because
+// an attacker could wait until the object sleeps.
+
+import { encodeMail } from '../../protocol/mail/frames.ts'
+import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
+import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import type { MailboxConnections } from './connections.ts'
+import { storePublication } from './publication.ts'
+
+const KEY = 'draws'
+
+export class PrekeyDraws {
+  readonly #kv: SyncKvStorage
+  readonly #owner: OwnerStore
+  readonly #connections: MailboxConnections
+  readonly #dispenser: PrekeyDispenser
+
+  constructor({ kv }: DurableObjectStorage, owner: OwnerStore, connections: MailboxConnections) {
+    this.#kv = kv
+    this.#owner = owner
+    this.#connections = connections
+    this.#dispenser = new PrekeyDispenser(owner)
+  }
+
+  /** Returns how many one-time prekeys are left. */
+  publish(publication: Uint8Array): number {
+    const left = storePublication(this.#owner, this.#dispenser, publication)
+    this.#kv.delete(KEY)
+    return left
+  }
+
+  draw({ source, challenge }: PrekeyDraw): PrekeyDrawResult {
+    const draws = this.#kv.get<PrekeyDraw[]>(KEY) ?? []
+    const own = draws.filter((draw) => source !== undefined && draw.source === source)
+    if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) return { head: this.#owner.prekeyHead() }
+    const isPaid = challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
+    if (!isPaid && draws.length >= MAILBOX_FREE_DRAWS)
+      return { head: this.#owner.prekeyHead(), stampNeeded: this.#owner.oneTimeLeft > 0 }
+    const drawn = this.#dispenser.draw('stranger', Date.now())
+    if (drawn?.oneTime !== undefined) this.#kv.put(KEY, [...draws, { source, challenge }])
+    const owner = this.#connections.owner()
+    if (drawn?.few === true && owner !== undefined) {
+      this.#connections.send(owner, encodeMail({ kind: 'prekeysLeft', left: drawn.left }))
+      this.#connections.flush()
+    }
+    return { head: drawn?.head, oneTime: drawn?.oneTime }
+  }
+}

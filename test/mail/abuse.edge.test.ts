@@ -1,0 +1,113 @@
+// One attacker beside honest senders at a real mailbox: it fills the space, draws prekeys, or sends garbage.
+
+import { evictDurableObject } from 'cloudflare:test'
+import { exports } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { encode } from '../../protocol/core/wire/codec.ts'
+import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
+import { encodePutRequest } from '../../protocol/mail/frames.ts'
+import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { deployedWith } from '../core/rooms.edge.ts'
+import { ask, ORIGIN } from '../support/edge/request.ts'
+import { allows, publishes } from './http.edge.ts'
+import { mailboxObject } from './mailbox-objects.edge.ts'
+import {
+  contactPut,
+  KIB,
+  type MailOwner,
+  newEnvelope,
+  newOwner,
+  publicationOf,
+  stampProof,
+} from './participants.ts'
+import { MailSocket, pathOf } from './socket.edge.ts'
+
+const from = (host: number) => ({ 'CF-Connecting-IP': `203.0.113.${host}` })
+const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array
+/** A fixed key, so that the hashes of the addresses never collide by chance. */
+const fixedOwner = (seed: number) => newOwner('default', new Uint8Array(32).fill(seed))
+
+async function stamped(owner: MailOwner, envelope: Uint8Array) {
+  const { body } = await ask(`${pathOf(owner, '/prekeys')}&challenge=only`)
+  const proof = await stampProof(owner.id, bytesIn(body.challenge), envelope, {
+    origin: ORIGIN,
+    network: owner.network,
+  })
+  if (proof.kind !== 'stamp') throw new Error('expected a stamp')
+  return { priority: 'normal', ttlS: 3_600, proof, envelope } as const
+}
+
+async function newStamp(owner: MailOwner, content = new Uint8Array()): Promise<string> {
+  const { proof } = await stamped(owner, content)
+  return `&stamp=${toBase64url(proof.challenge)}.${toBase64url(proof.stamp)}`
+}
+
+async function getsOneTime(owner: MailOwner, headers: HeadersInit, stamp = ''): Promise<boolean> {
+  const { body } = await ask(pathOf(owner, '/prekeys') + stamp, { headers })
+  return bytesIn(body.bundle).length > HEAD_BYTES
+}
+
+it('mailbox: one address fills only its share, by HTTP or socket, and ten newcomers get through', () =>
+  deployedWith({ STAMP_BITS: '4', MAILBOX_LETTERS_MAX: '64' }, async () => {
+    const owner = await fixedOwner(1)
+    await allows(owner)
+    const send = async (host: number) => {
+      const body = encodePutRequest(await stamped(owner, newEnvelope(16 * KIB)))
+      return (await ask(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body })).status
+    }
+    for (let n = 0; n < 16; n++) await send(100)
+    await evictDurableObject(mailboxObject(owner.id))
+    for (const via of [owner, await newOwner()]) {
+      const headers = { ...from(100), Upgrade: 'websocket', 'Sec-WebSocket-Protocol': SUBPROTOCOL }
+      const { webSocket } = await exports.default.fetch(ORIGIN + pathOf(via), { headers })
+      const socket = new MailSocket(webSocket as WebSocket)
+      socket.send({ kind: 'put', token: 1, mailbox: owner.id, ...(await stamped(owner, newEnvelope())) })
+      expect(await socket.next('refused')).toMatchObject({ reason: 'over-quota' })
+    }
+    for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
+  }))
+
+it('prekeys: one address gets only its share, even with work, and ten newcomers get theirs', () =>
+  deployedWith({ STAMP_BITS: '4' }, async () => {
+    const owner = await fixedOwner(2)
+    const count = MAILBOX_SOURCE_DRAWS_MAX + 10
+    await publishes(owner, await publicationOf(owner, count))
+    for (let n = 0; n < count; n++) {
+      await getsOneTime(owner, from(101), await newStamp(owner))
+      if (n % 6 === 0) await evictDurableObject(mailboxObject(owner.id))
+    }
+    for (let host = 1; host <= 10; host++)
+      expect(await getsOneTime(owner, from(host), await newStamp(owner))).toBe(true)
+  }))
+
+it('prekeys: after the free draws each needs a new valid stamp, until the next publication', () =>
+  deployedWith({ STAMP_BITS: '4' }, async () => {
+    const owner = await newOwner()
+    await publishes(owner, await publicationOf(owner, 24))
+    for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) expect(await getsOneTime(owner, {})).toBe(true)
+    const [valid, wrong] = [await newStamp(owner), await newStamp(owner, Uint8Array.of(1))]
+    const results: boolean[] = []
+    for (const stamp of ['', wrong, valid, valid]) results.push(await getsOneTime(owner, {}, stamp))
+    expect(results).toEqual([false, false, true, false])
+    await publishes(owner, await publicationOf(owner, 2))
+    expect(await getsOneTime(owner, {})).toBe(true)
+  }))
+
+it.each([
+  ['unknown frames', 0xff],
+  ['malformed puts for other mailboxes', MAIL_FRAME.put],
+])('mailbox socket: is closed after a few %s, and an honest sender gets through', async (_, type) => {
+  const owner = await newOwner()
+  await allows(owner)
+  const [attacker, honest] = [await MailSocket.sender(owner), await MailSocket.sender(owner)]
+  const frames = Array.from({ length: 30 }, () => Uint8Array.of(type, ...newEnvelope(40)))
+  attacker.sendBytes(encode({ kind: 'batch', frames }))
+  honest.send({ kind: 'put', token: 1, mailbox: owner.id, ...(await contactPut(owner)) })
+  await honest.next('stored')
+  await expect.poll(() => attacker.closed?.reason, { timeout: 10_000 }).toBe('flooding')
+  expect(attacker.frames.length).toBeLessThan(15)
+})

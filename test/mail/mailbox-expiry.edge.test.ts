@@ -1,0 +1,85 @@
+// Abandoned mailboxes are deleted with their registry entries. Mailboxes that are in use stay.
+
+import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
+import { expect, it } from 'vitest'
+import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
+import { allows, asOwner, put } from './http.edge.ts'
+import { letEnd, mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
+import { contactPut, type MailOwner, newOwner } from './participants.ts'
+import { MailSocket } from './socket.edge.ts'
+
+const WAIT = { timeout: 10_000 }
+
+/** A test cannot move the clock of an object, so it changes the stored time. */
+const age = (stub: DurableObjectStub) =>
+  runInDurableObject(stub, (_, { storage }) => storage.kv.put('abandonedAtMs', 1))
+
+async function abandon({ id }: MailOwner, slot = 0): Promise<void> {
+  const stub = mailboxObject(id, 'default', slot)
+  await age(stub)
+  expect(await runDurableObjectAlarm(stub)).toBe(true)
+}
+
+const entries = ({ id }: MailOwner) =>
+  runInDurableObject(
+    registryObject(id),
+    (_, { storage }) => storage.sql.exec('SELECT 1 FROM mailboxes WHERE id = ?', id).toArray().length,
+  )
+
+async function opened(): Promise<MailOwner> {
+  const owner = await newOwner()
+  await allows(owner)
+  await expect.poll(() => entries(owner), WAIT).toBe(1)
+  return owner
+}
+
+it('abandoned mailbox: is deleted with its registry entry, and its owner can open it again', async () => {
+  const owner = await opened()
+  await abandon(owner)
+  expect(await onDisk(owner.id)).toMatchObject({ tables: [], alarmMs: null })
+  expect((await put(owner, await contactPut(owner))).status).toBe(404)
+  expect(await entries(owner)).toBe(0)
+  await allows(owner)
+  await put(owner, await contactPut(owner))
+  expect((await asOwner(owner, '/messages')).body.messages).toHaveLength(1)
+  await expect.poll(() => entries(owner), WAIT).toBe(1)
+})
+
+it('abandoned mailbox: stays until its last envelope has expired', async () => {
+  const owner = await opened()
+  await put(owner, await contactPut(owner))
+  await abandon(owner)
+  expect((await onDisk(owner.id)).letters).toBe(1)
+  await letEnd(owner.id, owner.network)
+  await evictDurableObject(mailboxObject(owner.id))
+  await runDurableObjectAlarm(mailboxObject(owner.id))
+  expect([(await onDisk(owner.id)).tables, await entries(owner)]).toEqual([[], 0])
+})
+
+it('mailbox expiry: is postponed if the owner is connected or has read over HTTP', async () => {
+  const [connected, reading] = [await opened(), await opened()]
+  await (await MailSocket.owner(connected)).next('ready')
+  await abandon(connected)
+  await age(mailboxObject(reading.id))
+  await asOwner(reading, '/messages')
+  await runDurableObjectAlarm(mailboxObject(reading.id))
+  for (const { id } of [connected, reading])
+    expect((await onDisk(id)).alarmMs).toBeGreaterThan(Date.now() + MAILBOX_ABANDONED_MS)
+})
+
+it('abandoned mailbox: keeps the device list while another device has a mailbox', async () => {
+  const owner = await opened()
+  const init = {
+    method: 'PUT',
+    body: '{"keys":[],"strangers":true}',
+    headers: { 'Content-Type': 'application/json' },
+  }
+  for (const { text } of [await newOwner(), await newOwner()])
+    await asOwner(owner, `/access?device=${text}`, init)
+  await abandon(owner)
+  expect((await asOwner(owner, '/devices')).body.devices).toHaveLength(2)
+  await abandon(owner, 1)
+  expect(await entries(owner)).toBe(1)
+  await abandon(owner)
+  expect((await asOwner(owner, '/devices')).body.devices).toEqual([])
+})

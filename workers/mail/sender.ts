@@ -1,0 +1,32 @@
+// What a mailbox learns about a sender: a hash of its network address, and its stamp for a prekey.
+
+import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import {
+  PREKEY_STAMP_CONTENT,
+  type ProofDesk,
+  senderSource,
+  verifyStamp,
+} from '../../protocol/mail/crypto/put-proof.ts'
+import type { PrekeyDraw } from '../../protocol/mail/mailbox/types.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { addressHeader } from '../core/middleware/client-address.ts'
+
+export async function senderAddress(c: EdgeContext): Promise<string | undefined> {
+  return (await addressHeader(c.req.raw, c.env))[ADDRESS_HEADER]
+}
+
+/** An invalid stamp counts as a missing one. */
+export async function prekeyDrawOf(c: EdgeContext, keys: ProofDesk): Promise<PrekeyDraw> {
+  const source = await senderSource(keys.hash, keys.mailbox, await senderAddress(c))
+  const [challenge, stamp] = (c.req.query('stamp') ?? '').split('.').map((part) => fromBase64url(part))
+  if (challenge === undefined || stamp === undefined) return { source, challenge: undefined }
+  const proven = await verifyStamp(
+    keys,
+    { kind: 'stamp', challenge, stamp },
+    PREKEY_STAMP_CONTENT,
+    Date.now(),
+  )
+  return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }
+}
