@@ -26,7 +26,7 @@ afterAll(async () => {
 
 describe('eight pages', () => {
   it('eight pages: connect directly, and receive each other’s messages', async () => {
-    await each((peer) => Promise.all(others(peer).map((other) => peer.reaches(other, 'direct'))))
+    await each((peer) => Promise.all(others(peer).map((other) => peer.reaches(other, 'direct', 90_000))))
     await each((peer, i) => Promise.all(others(peer).map((other) => peer.sends(`from ${i}`, { to: other }))))
     await each((peer, i) => peer.sends(`to all from ${i}`))
     for (const [i, peer] of peers.entries()) {

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { clientOf } from '../../../client/core/waypost.ts'
 import type { Peer, Room, Waypost } from '../../../client/index.ts'
 import { typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -216,7 +217,11 @@ describe('two tabs of one identity', () => {
 describe('large room', () => {
   it('large room: a new member sees everyone, with a link to only one member', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
-    const { name, rooms } = await openRoom<Person>(edge.url, people)
+    const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
+    // Slow members make several keys before they agree on one. A newcomer would need a link for each.
+    const members = () => clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
+    const keyIds = () => [...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join()))]
+    await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
     const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })
