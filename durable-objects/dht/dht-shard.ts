@@ -102,7 +102,7 @@ export class DhtShard extends EdgeObject<Settings> {
   get #machine(): ShardMachine<Answer, ChildAnswer> {
     if (this.#place === undefined) throw new TypeError('this object is no shard')
     if (this.#made === undefined) {
-      this.#made = new ShardMachine(this.#place.prefix, this.#store, this.#config)
+      this.#made = new ShardMachine(this.#place.prefix, this.#store, this.#config, Math.random)
       this.#monitor = new ShardMonitor(reportEveryMs(this.env), this.#made, Date.now())
     }
     return this.#made

@@ -1,6 +1,6 @@
 // The storage of a DHT shard in SQLite. The first write creates the tables.
 
-import { bytesOfProvider, bytesOfRecord, payerOf } from '../../protocol/dht/shard/quota.ts'
+import { bytesOfProvider, bytesOfRecord } from '../../protocol/dht/shard/quota.ts'
 import type {
   HeadRow,
   Looked,
@@ -124,8 +124,7 @@ export class SqliteShardStore implements ShardStore {
   }
 
   counted(): number {
-    const { owned, unowned } = this.#statements ?? {}
-    return Number(owned?.get()?.records ?? 0) + (unowned?.get()?.records ?? 0)
+    return Number(this.#statements?.owned.get()?.records ?? 0)
   }
 
   state(): ShardState {
@@ -172,8 +171,8 @@ export class SqliteShardStore implements ShardStore {
     if (ended.length > 0) statements.remove.run(range)
     const slot = SLOTS[last?.slot ?? 0]
     return {
-      gone: ended.map(({ slot: place, owner, length }) => ({
-        owner: payerOf({ slot: SLOTS[place] ?? 'value', owner }),
+      gone: ended.map(({ owner, length }) => ({
+        owner,
         bytes: bytesOfRecord({ bytes: { length } }),
       })),
       left: left?.count ?? 0,

@@ -145,11 +145,6 @@ function otherStatements(db: Database) {
       .select({ records: sum(usages.records) })
       .from(usages)
       .prepare(),
-    unowned: db
-      .select({ records: count() })
-      .from(records)
-      .where(eq(records.slot, SLOTS.indexOf('announcement')))
-      .prepare(),
     removeUsage: db.delete(usages).where(isOwner).prepare(),
     state: db.select().from(states).prepare(),
     setState: db
@@ -186,7 +181,7 @@ function sweepOfRecords(db: Database) {
       .where(and(isAfter, isUpTo, gt(endsAtMs, placeholder('nowMs'))))
       .prepare(),
     gone: db
-      .select({ slot, owner, length: sql<number>`length(${bytes})` })
+      .select({ owner, length: sql<number>`length(${bytes})` })
       .from(records)
       .where(and(isAfter, isUpTo, lte(endsAtMs, placeholder('nowMs'))))
       .prepare(),

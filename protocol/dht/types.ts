@@ -103,8 +103,13 @@ export type ShardRequest =
    * else the value.
    */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
-  /** `owner`: the peer whose quota pays. It showed its pass, and need not be the signer. Undefined for IPNS. */
-  | { readonly kind: 'put'; readonly record: Verified<StoredRecord>; readonly owner: Uint8Array | undefined }
+  /** `owner`: the peer that showed its pass, or undefined for IPNS. Its quota pays, unless there is a `source` (client-source.ts). */
+  | {
+      readonly kind: 'put'
+      readonly record: Verified<StoredRecord>
+      readonly owner: Uint8Array | undefined
+      readonly source?: Uint8Array | undefined
+    }
   | { readonly kind: 'provide'; readonly head: Verified<ProvidedHead>; readonly keys: readonly ProvidedKey[] }
   | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
   /** The announcements whose keys are nearest to the target. */
@@ -126,7 +131,7 @@ export type ShardAnswer = DhtAnswer | Moved
 
 /**
  * `isNew` is false if the stored record still has more than a quarter of the wanted lifetime. Then nothing is written. For `provide`,
- * `kept` is the number of stored keys. The other keys have the maximum of providers, and all of those last longer.
+ * `kept` is the number of stored keys. For the other keys, a newer list of this peer is stored.
  */
 export interface Stored {
   readonly kind: 'stored'
@@ -144,6 +149,8 @@ export interface Moved {
 }
 
 export interface ClosestEntry {
+  /** The region in which the edge saw the peer. Missing if the edge saw no address. */
+  readonly region?: string
   readonly key: Key
   readonly bytes: Uint8Array
 }

@@ -85,7 +85,7 @@ export const MESH_VERIFYING_MAX = 32
 /** Records that a node stores for others, and their bytes: what a browser tab can spare. Above either: the farthest are deleted. */
 export const MESH_HELD_RECORDS_MAX = 1_024
 export const MESH_HELD_BYTES_MAX = 8 * MIB
-/** Providers of one key, and the most in one answer. Above it: the one that expires first is deleted. */
+/** Providers of one key, and the most in one answer. Above it: a new one replaces another. */
 export const MESH_PROVIDERS_MAX = 16
 /** Size of one record: a value of 64 KiB, its header, and the signature of a name. Above it: malformed. */
 export const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB

@@ -25,7 +25,7 @@ export class NodeState {
     this.self = self
     this.random = random
     this.links = new Links(self, random, (effect) => this.do(effect))
-    this.held = new RecordStore(self)
+    this.held = new RecordStore(self, random)
   }
 
   /** Starts a new input. The host has performed the effects of the last one. */

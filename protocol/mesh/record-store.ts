@@ -1,7 +1,9 @@
 // Records and providers that a node stores for others, by key. All are verified. When the store is full, it deletes the keys farthest from
 // the node.
 
+import type { Random } from '../core/machine-interface.ts'
 import { toBase64url } from '../core/wire/base64url.ts'
+import { ProviderSelection } from '../dht/provider-selection.ts'
 import { compareVersions } from '../dht/records/precedence.ts'
 import { compareDistance } from '../dht/shard-name.ts'
 import type { Key } from '../dht/types.ts'
@@ -17,11 +19,13 @@ interface Slot {
 
 export class RecordStore {
   readonly #self: NodeId
+  readonly #selection: ProviderSelection
   readonly #slots = new Map<string, Slot>()
   #records = 0
   #bytes = 0
 
-  constructor(self: NodeId) {
+  constructor(self: NodeId, random: Random) {
+    this.#selection = new ProviderSelection(random)
     this.#self = self
   }
 
@@ -52,12 +56,12 @@ export class RecordStore {
       const provider = toBase64url(item.peer ?? item.digest)
       const known = slot.providers.get(provider)
       if (known !== undefined && known.expiresAtMs > item.expiresAtMs) return false
+      if (known === undefined && slot.providers.size >= MESH_PROVIDERS_MAX) this.#evictProvider(slot, nowMs)
       this.#count(known, -1)
       slot.providers.set(provider, kept)
     }
     this.#count(kept, 1)
     this.#slots.set(name, slot)
-    if (slot.providers.size > MESH_PROVIDERS_MAX) this.#dropsFirstToEnd(slot)
     return this.#fits(name, nowMs)
   }
 
@@ -73,13 +77,10 @@ export class RecordStore {
       : [...providers.values()].filter(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
-  #dropsFirstToEnd(slot: Slot): void {
-    let [name, first] = [...slot.providers][0] as [string, Checked]
-    for (const [other, item] of slot.providers) {
-      if (item.expiresAtMs < first.expiresAtMs) [name, first] = [other, item]
-    }
-    slot.providers.delete(name)
-    this.#count(first, -1)
+  #evictProvider({ providers }: Slot, nowMs: number): void {
+    const peer = this.#selection.toEvict(providers, nowMs)
+    this.#count(providers.get(peer), -1)
+    providers.delete(peer)
   }
 
   /** Deletes items until the store is within its limits. Returns whether the key `name` is still stored. */

@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { EXCHANGE_STALL_MS } from '../../protocol/dht/content-limits.ts'
+import { BLOCK_CHUNK_BYTES, EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/content-limits.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -186,7 +186,8 @@ describe('a malicious edge', () => {
 })
 
 describe('a malicious provider', () => {
-  const content = noise(2_000_000, 5)
+  // Providers come in random order. With more blocks than one window, the reader also asks the second.
+  const content = noise((EXCHANGE_WINDOW + 1) * BLOCK_CHUNK_BYTES, 5)
 
   async function provided() {
     const room = newRoom()

@@ -86,7 +86,7 @@ describe('DHT with several providers', () => {
     await bob.sees(alice, mallory)
     expect(await gets(bob, cid)).toBe(digest)
     expect(mallory.asked()).toBeGreaterThan(0)
-    expect((await bob.report()).drops['wrong-key']).toBe(1)
+    expect((await bob.report()).drops['wrong-key']).toBeGreaterThan(0)
     await mallory.waypost.close()
   })
 

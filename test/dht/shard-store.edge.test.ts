@@ -50,6 +50,7 @@ describe('shard store: rows', () => {
         '0000',
         new SqliteShardStore(storage),
         DEFAULT_SHARD_CONFIG,
+        Math.random,
       )
       const nowMs = Date.now()
       const put = (record: ReturnType<typeof valueRecord>, atMs = nowMs) =>
@@ -62,8 +63,7 @@ describe('shard store: rows', () => {
       put(valueRecord(keyOf(0, '0000')))
       expect(put(valueRecord(keyOf(1, '0000')))).toBe(2)
       expect(put(signedOf(keyOf(2, '0000'), { createdMs: nowMs }))).toBe(2)
-      // A peer has only one announcement, so no row counts them.
-      expect(put(signedOf(keyOf(3, '0000'), { createdMs: nowMs, kind: 'announcement' }))).toBe(1)
+      expect(put(signedOf(keyOf(3, '0000'), { createdMs: nowMs, kind: 'announcement' }))).toBe(2)
       const later = nowMs + 1_800_000
       expect(put(signedOf(keyOf(2, '0000'), { createdMs: later }), later)).toBe(0)
       const last = nowMs + 3_000_000

@@ -147,7 +147,7 @@ describe('record store', () => {
         const [first, second] = records
         expect(Math.sign(compareVersions(first, second)) + Math.sign(compareVersions(second, first))).toBe(0)
         for (const order of [records, [second, first]]) {
-          const held = new RecordStore(ORIGIN)
+          const held = new RecordStore(ORIGIN, () => 0)
           for (const record of order) held.put('record', ORIGIN, record, 0)
           const kept = held.record(ORIGIN, 0)
           expect(records.some((record) => compareVersions(record, kept!) > 0)).toBe(false)
@@ -157,7 +157,7 @@ describe('record store', () => {
   })
 
   it('record store: keeps a record until it expires', () => {
-    const held = new RecordStore(ORIGIN)
+    const held = new RecordStore(ORIGIN, () => 0)
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100 }), 100)).toBe(false)
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
     expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
@@ -167,7 +167,7 @@ describe('record store', () => {
   })
 
   it('record store: limits the number of records and bytes, and keeps those near its node', () => {
-    const held = new RecordStore(ORIGIN)
+    const held = new RecordStore(ORIGIN, () => 0)
     const near = sharing(60)
     held.put('record', near, item(), 0)
     for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
@@ -183,7 +183,7 @@ describe('record store', () => {
   })
 
   it('record store: deletes expired records before distant ones', () => {
-    const held = new RecordStore(ORIGIN)
+    const held = new RecordStore(ORIGIN, () => 0)
     const far = sharing(0)
     held.put('record', far, item(), 0)
     for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
@@ -197,17 +197,17 @@ describe('record store', () => {
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
   })
 
-  it('record store: keeps each provider once, and the ones that expire last', () => {
-    const held = new RecordStore(ORIGIN)
+  it('record store: keeps each provider once, and a full list accepts a newcomer with a shorter lifetime', () => {
+    const held = new RecordStore(ORIGIN, () => 0)
     const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
     peers.forEach((peer, i) => {
       for (const later of [0, 1_000])
-        held.put('provided', ORIGIN, item({ peer, expiresAtMs: 100 + i + later }), 0)
+        held.put('provided', ORIGIN, item({ peer, expiresAtMs: 100 - i + later }), 0)
     })
     const there = held.providers(ORIGIN, 0)
-    expect(there.map(({ peer }) => peer)).toEqual(peers.slice(1))
+    expect(there.map(({ peer }) => peer)).toContainEqual(peers.at(-1))
     expect(held.records).toBe(MESH_PROVIDERS_MAX)
-    expect(held.providers(ORIGIN, 1_105)).toHaveLength(MESH_PROVIDERS_MAX - 5)
+    expect(held.providers(ORIGIN, 1_100 - MESH_PROVIDERS_MAX)).toHaveLength(MESH_PROVIDERS_MAX - 1)
   })
 })
 

@@ -18,3 +18,4 @@ export const dht: EdgeFeature = {
 // For features that are built on the DHT.
 export { cidOf, namedKey } from './record-keys.ts'
 export { askShards } from './shard-client.ts'
+export { withSource } from './verified-requests.ts'

@@ -71,10 +71,10 @@ function keep(network: string, sample: Known): void {
 
 function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
   if (answer?.kind !== 'closest') return []
-  return answer.records.flatMap(({ key, bytes }) => {
+  return answer.records.flatMap(({ key, bytes, region }) => {
     const record = readRecord(bytes)
     const said = record !== undefined && 'value' in record && tryDecodeAnnouncement(record.value)
-    return said ? [{ id: peerIdText(key), region: said.region, record: toBase64url(bytes) }] : []
+    return said ? [{ id: peerIdText(key), region: region ?? said.region, record: toBase64url(bytes) }] : []
   })
 }
 

@@ -142,7 +142,7 @@ export const dhtRoutes: Routes = {
     query: {
       network,
       limit: limit(DHT_PROVIDERS_ANSWERED_MAX),
-      near: described('Providers of this region first', oneOf(REGIONS)),
+      near: described('Providers of this region first, in up to half of the places', oneOf(REGIONS)),
     },
     answers: { 200: json('With proofs', Providers) },
     errors: READ_ERRORS,
@@ -155,11 +155,11 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [400, 'the body does not have the layout of a record'],
   'too-large': [413, 'the body is longer than a record may be'],
-  'wrong-key': [403, 'the key does not match these bytes, or their signer'],
+  'wrong-key': [403, 'the key does not match these bytes, their signer, or the pass'],
   'wrong-signature': [403, 'the signature is wrong'],
   expired: [410, 'the record has expired, begins in the future, or is valid for too long'],
   stale: [409, 'a newer record is stored'],
-  'over-quota': [507, 'the quota of this peer is full'],
+  'over-quota': [507, 'the quota of this peer or address is full'],
   'rate-limited': [429, 'too many requests; try again later'],
   busy: [503, 'the shard has too much to do; try again later'],
   internal: [500, 'the shard failed; try again'],

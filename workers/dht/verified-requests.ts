@@ -1,12 +1,15 @@
 // Answers the DHT requests of all routes. Writes are verified first. Reads are answered from memory, from the cache
 // of the data centre, or by the shards. Each of these is about a hundred times as slow as the one before.
 
+import { encodeSource } from '../../protocol/dht/client-source.ts'
 import { readingOf, verifyQuestion } from '../../protocol/dht/crypto/request-verification.ts'
 import { DHT_FRESH_MS, DHT_HOT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { nameOfGet, RecordCache } from '../../protocol/dht/record-cache.ts'
 import type { DhtAnswer, DhtQuestion, ShardRequest } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { hashAddress } from '../core/middleware/client-address.ts'
+import { regionOf } from '../core/region.ts'
 import { askShards } from './shard-client.ts'
 import { cachedValue, keepValue } from './value-cache.ts'
 
@@ -26,9 +29,20 @@ export async function ask(
   const request =
     readingOf(question) ?? (await verifyQuestion(await admissionContext(c.env), question, asker, Date.now()))
   if (typeof request === 'string') return { kind: 'refused', reason: request, retryAfterMs: 0 }
-  const answer = await askShard(c, request)
+  const answer = await askShard(c, await withSource(c, request))
   if (question.kind === 'put') hot.forget(c.get('network'), question.key)
   return answer
+}
+
+/** Adds what the edge sees of a writer: its address for the quota, and its region instead of the claimed one. */
+export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
+  const region = regionOf(c.req.raw)
+  if (request.kind === 'provide' && region !== '') return { ...request, head: { ...request.head, region } }
+  if (request.kind !== 'put') return request
+  const { kind } = request.record
+  if (kind !== 'announcement' && kind !== 'ipns') return request
+  const hash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
+  return { ...request, source: hash && encodeSource(hash, region) }
 }
 
 async function get(c: EdgeContext, question: DhtQuestion & { readonly kind: 'get' }): Promise<DhtAnswer> {

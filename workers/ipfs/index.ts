@@ -13,7 +13,7 @@ import { refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { type Body, bytes, described, JSON_TYPE, list, networkName, object, text } from '../core/schema.ts'
-import { askShards, cidOf, namedKey } from '../dht/index.ts'
+import { askShards, cidOf, namedKey, withSource } from '../dht/index.ts'
 import { verifyIpns } from './ipns.ts'
 import { answerPeers, NDJSON, type PeerEntry, peerEntry, RoutedPeer } from './peers.ts'
 
@@ -176,7 +176,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
       'unprocessable',
       'the record is malformed, expired, or not signed by the key of the name',
     )
-  const [answer] = await askShards(c, [{ kind: 'put', record, owner: undefined }])
+  const [answer] = await askShards(c, [await withSource(c, { kind: 'put', record, owner: undefined })])
   if (answer?.kind === 'stored') return c.body(null, 200)
   if (answer?.kind !== 'refused') return refuseFailure(c)
   const { reason, retryAfterMs } = answer

@@ -21,8 +21,8 @@ export function readingOf(question: DhtQuestion): ShardRequest | undefined {
 }
 
 /**
- * `asker`: the peer whose pass was shown. It may store records of other peers, which count against its own quota.
- * It can provide keys only in its own name.
+ * `asker`: the peer whose pass was shown. It may store names of other peers, which count against its own quota.
+ * It can announce, and provide keys, only in its own name.
  */
 export async function verifyQuestion(
   suite: Checking,
@@ -37,7 +37,9 @@ export async function verifyQuestion(
       return readingOf(question) ?? 'malformed'
     case 'put': {
       const record = await verifyRecord(suite, question.record, question.key, nowMs)
-      return typeof record === 'string' ? record : { kind: 'put', record, owner: asker }
+      if (typeof record === 'string') return record
+      if (record.kind === 'announcement' && !equalBytes(record.peer, asker)) return 'wrong-key'
+      return { kind: 'put', record, owner: asker }
     }
     case 'provide': {
       const verified = await verifyProvided(suite, question.announcement, nowMs)

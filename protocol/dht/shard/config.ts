@@ -12,6 +12,7 @@ export interface ShardConfig {
   readonly requests: Rate
   readonly peerRecords: number
   readonly peerBytes: number
+  readonly addressRecords: number
 }
 
 export const SHARD_SETTINGS = {
@@ -49,6 +50,10 @@ export const SHARD_SETTINGS = {
     least: 8 * KIB,
     most: 2 ** 32,
   }),
+  DHT_ADDRESS_RECORDS: integer(
+    'announcements from one address in one shard, and as many IPNS records. Above: `over-quota`',
+    { otherwise: limits.SHARD_ADDRESS_RECORDS, least: 1, most: 10_000_000 },
+  ),
 }
 
 export type ShardSettings = Given<typeof SHARD_SETTINGS>
@@ -65,6 +70,7 @@ export function shardConfig(given: ShardSettings): ShardConfig {
     requests: { perSecond, burst },
     peerRecords: settings.DHT_PEER_RECORDS,
     peerBytes: settings.DHT_PEER_BYTES,
+    addressRecords: settings.DHT_ADDRESS_RECORDS,
   }
 }
 

@@ -46,11 +46,16 @@ export const SHARD_TELL_MAX_MS = 300_000
  */
 export const SHARD_PEER_RECORDS = 16_384
 export const SHARD_PEER_BYTES = 16 * MIB
-/** IPNS records have no owner. All of them together may use the quota of this many peers. Above: `over-quota`. */
+/**
+ * Announcements from one address in one shard, and as many IPNS records. With sixteen shards, a school
+ * behind one address has room for several hundred peers. Above: `over-quota`.
+ */
+export const SHARD_ADDRESS_RECORDS = 64
+/** A local edge sees no addresses. All its IPNS records together may use the quota of this many peers. Above: `over-quota`. */
 export const SHARD_NOBODY_SHARES = 16
 /** Overhead of a row that counts against the quota: keys, times, and its place in the index. */
 export const SHARD_ROW_BYTES = 160
-/** Providers of one key: more than any client tries. Above this, the first one to expire is removed if the new one lasts longer. */
+/** Providers of one key: more than any client tries. Above this, a new one replaces another. */
 export const SHARD_PROVIDERS_MAX = 64
 /** Announcements in one answer to `closest`: the size of a Kademlia bucket. */
 export const SHARD_CLOSEST_MAX = 20

@@ -8,8 +8,9 @@
 //    with `moved`. So rows that a child has read from it stay valid.
 // 5. The state in memory follows the store. A write that failed has changed neither.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine, Random } from '../../core/machine-interface.ts'
 import { DHT_TTL_MS_MOST } from '../limits.ts'
+import { ProviderSelection } from '../provider-selection.ts'
 import { isRoot, parentOf } from '../shard-name.ts'
 import { movedTo } from '../shard-tree.ts'
 import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
@@ -58,6 +59,7 @@ export class ShardMachine<Origin, Child>
   readonly #prefix: string
   readonly #store: ShardStore
   readonly #config: ShardConfig
+  readonly #selection: ProviderSelection
   readonly #load: Load
   readonly #sweeping: Sweeping
   readonly #telling: SplitNotifier
@@ -77,10 +79,11 @@ export class ShardMachine<Origin, Child>
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Throws if the store throws. */
-  constructor(prefix: string, store: ShardStore, config: ShardConfig) {
+  constructor(prefix: string, store: ShardStore, config: ShardConfig, random: Random) {
     this.#prefix = prefix
     this.#store = store
     this.#config = config
+    this.#selection = new ProviderSelection(random)
     this.#load = new Load(config.requests)
     this.#sweeping = new Sweeping(store, config)
     this.#telling = new SplitNotifier()
@@ -236,7 +239,7 @@ export class ShardMachine<Origin, Child>
     const together = isWritten ? <T>(work: () => T) => store.atomically(work) : <T>(work: () => T) => work()
     try {
       const answers = together(() => {
-        const desk = { store, books, view, prefix, isFull, nowMs }
+        const desk = { store, books, view, selection: this.#selection, prefix, isFull, nowMs }
         const decided = requests.map((request) => decide(desk, request))
         books.flush()
         this.#writeRecords(this.#records + books.records)

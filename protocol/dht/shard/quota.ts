@@ -1,10 +1,11 @@
 // Tracks the quotas and the signed heads that one call changes. Each is read once, and written once at the end of
 // the call. So a call with a thousand keys writes one row here.
 
+import { isSource } from '../client-source.ts'
 import { keyText } from '../shard-name.ts'
 import type { ShardConfig } from './config.ts'
 import { SHARD_NOBODY_SHARES, SHARD_ROW_BYTES } from './limits.ts'
-import type { HeadRow, RecordRow, ShardStore, Usage } from './types.ts'
+import type { HeadRow, ShardStore, Usage } from './types.ts'
 
 interface Account {
   readonly owner: Uint8Array
@@ -31,20 +32,21 @@ export class Quota {
     this.#config = config
   }
 
-  /** Returns true if the owner's quota has room. `owner` is undefined for rows without a quota. */
-  canKeep(owner: Uint8Array | undefined, records: number, bytes: number): boolean {
-    if (owner === undefined || (records <= 0 && bytes <= 0)) return true
+  /** Returns true if the owner's quota has room. */
+  canKeep(owner: Uint8Array, records: number, bytes: number): boolean {
+    if (records <= 0 && bytes <= 0) return true
     const shares = owner.length === 0 ? SHARD_NOBODY_SHARES : 1
     const { usage } = this.#account(owner)
+    if (isSource(owner)) return usage.records + records <= this.#config.addressRecords
     return (
       usage.records + records <= this.#config.peerRecords * shares &&
       usage.bytes + bytes <= this.#config.peerBytes * shares
     )
   }
 
-  note(owner: Uint8Array | undefined, records: number, bytes: number): void {
+  note(owner: Uint8Array, records: number, bytes: number): void {
     this.records += records
-    if (owner !== undefined) this.#charge(owner, records, bytes)
+    this.#charge(owner, records, bytes)
   }
 
   hasHead(id: Uint8Array): boolean {
@@ -100,11 +102,6 @@ export class Quota {
     this.#heads.set(key, uses)
     return uses
   }
-}
-
-/** Returns the peer whose quota pays. Announcements are free: a peer has only one, and a row for its quota would double the cost. */
-export function payerOf({ slot, owner }: Pick<RecordRow, 'slot' | 'owner'>): Uint8Array | undefined {
-  return slot === 'announcement' ? undefined : owner
 }
 
 type Sized = { readonly length: number }

@@ -1,19 +1,29 @@
 // Decides one request to a leaf and writes its rows. The view already has the answers of the parent.
 
 import { equalBytes } from '../../core/wire/bytes.ts'
+import { isSource, regionOfSource } from '../client-source.ts'
 import { DHT_TTL_MS_MOST } from '../limits.ts'
+import type { ProviderSelection } from '../provider-selection.ts'
 import { isBelow, keyText, rootOf } from '../shard-name.ts'
-import type { DhtRefusal, ProvidedHead, ProvidedKey, ShardAnswer, ShardRequest } from '../types.ts'
+import type {
+  ClosestEntry,
+  DhtRefusal,
+  ProvidedHead,
+  ProvidedKey,
+  ShardAnswer,
+  ShardRequest,
+} from '../types.ts'
 import { SHARD_CLOSEST_MAX, SHARD_FULL_RETRY_MS, SHARD_PROVIDERS_MAX } from './limits.ts'
-import { bytesOfHead, bytesOfProvider, bytesOfRecord, payerOf, type Quota } from './quota.ts'
+import { bytesOfHead, bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
 import type { View } from './record-view.ts'
 import { compare, isWorthWriting, rowOf } from './row-precedence.ts'
-import type { ProviderRow, ShardStore } from './types.ts'
+import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
 
 export interface Desk {
   readonly store: ShardStore
   readonly books: Quota
   readonly view: View
+  readonly selection: ProviderSelection
   readonly prefix: string
   /** The shard is too large, and cannot split further. */
   readonly isFull: boolean
@@ -39,9 +49,13 @@ export function decide(desk: Desk, request: ShardRequest): ShardAnswer {
     case 'closest': {
       const { records } = desk.view.find({ kind: 'nearest', target: request.target, prefix: desk.prefix })
       const limit = Math.min(request.limit, SHARD_CLOSEST_MAX)
-      return { kind: 'closest', records: records.slice(0, limit).map(({ key, bytes }) => ({ key, bytes })) }
+      return { kind: 'closest', records: records.slice(0, limit).map(closestEntry) }
     }
   }
+}
+
+function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
+  return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
 }
 
 /** Returns `moved` to the root shard if a key does not belong to this shard. */
@@ -67,9 +81,9 @@ function get({ view }: Desk, request: ShardRequest & { readonly kind: 'get' }): 
     : { kind: 'record', bytes: row.bytes, expiresAtMs: row.expiresAtMs }
 }
 
-function put(desk: Desk, { record, owner }: ShardRequest & { readonly kind: 'put' }): ShardAnswer {
+function put(desk: Desk, { record, owner, source }: ShardRequest & { readonly kind: 'put' }): ShardAnswer {
   const { books, view, nowMs } = desk
-  const next = rowOf(record, owner, nowMs)
+  const next = rowOf(record, source ?? owner, nowMs)
   if (next.expiresAtMs <= nowMs) return refused('expired')
   const there = view.recordToReplace(next.slot, next.key)
   const verdict = there === undefined ? 'write' : compare(next, there, nowMs)
@@ -80,20 +94,20 @@ function put(desk: Desk, { record, owner }: ShardRequest & { readonly kind: 'put
   if (before === undefined && desk.isFull) return refused('busy', SHARD_FULL_RETRY_MS)
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
   const more = bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
-  if (!books.canKeep(payerOf(next), isSameOwner ? 0 : 1, more)) return refused('over-quota')
-  if (before !== undefined) books.note(payerOf(before), -1, -bytesOfRecord(before))
-  books.note(payerOf(next), 1, bytesOfRecord(next))
+  if (!books.canKeep(next.owner, isSameOwner ? 0 : 1, more)) return refused('over-quota')
+  if (before !== undefined) books.note(before.owner, -1, -bytesOfRecord(before))
+  books.note(next.owner, 1, bytesOfRecord(next))
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
   view.putRecord({ ...next, endsAtMs })
   return { kind: 'stored', expiresAtMs: next.expiresAtMs, isNew: true }
 }
 
-/** Returns providers in the caller's region first, then the others. In both groups the newest come first. */
-function providers({ view }: Desk, request: ShardRequest & { readonly kind: 'providers' }): ShardAnswer {
+function providers(
+  { view, selection }: Desk,
+  request: ShardRequest & { readonly kind: 'providers' },
+): ShardAnswer {
   const found = view.find({ kind: 'providers', key: request.key })
-  const far = (region: string) => (region === request.near ? 0 : 1)
-  const rows = [...found.providers].sort((a, b) => far(a.region) - far(b.region) || b.createdMs - a.createdMs)
-  const chosen = rows.slice(0, Math.min(request.limit, SHARD_PROVIDERS_MAX))
+  const chosen = selection.sample(found.providers, Math.min(request.limit, SHARD_PROVIDERS_MAX), request.near)
   const heads: Uint8Array[] = []
   const places = new Map<string, number>()
   const entries = chosen.flatMap((row) => {
@@ -130,41 +144,38 @@ function provide(desk: Desk, request: ShardRequest & { readonly kind: 'provide' 
   )
   if (expiresAtMs <= desk.nowMs) return refused('expired')
   const planned: Planned[] = []
-  let [kept, stale, firstEndMs] = [0, 0, Number.POSITIVE_INFINITY]
+  let [kept, firstEndMs] = [0, Number.POSITIVE_INFINITY]
   for (const each of unique(request.keys)) {
     const there = desk.view.provider(each.key, head.peer)
-    if (there !== undefined && there.createdMs > head.createdMs) stale++
-    else if (there !== undefined && !isWorthWriting(expiresAtMs, there.expiresAtMs, desk.nowMs)) {
+    if (there !== undefined && there.createdMs > head.createdMs) continue
+    if (there !== undefined && !isWorthWriting(expiresAtMs, there.expiresAtMs, desk.nowMs)) {
       kept++
       firstEndMs = Math.min(firstEndMs, there.expiresAtMs)
     } else {
-      const plan = planFor(desk, head, each, expiresAtMs)
-      if (plan === undefined) continue
-      planned.push(plan)
+      planned.push(planFor(desk, head, each, expiresAtMs))
       kept++
       firstEndMs = Math.min(firstEndMs, expiresAtMs)
     }
   }
-  if (kept === 0) return refused(stale > 0 ? 'stale' : 'over-quota')
+  if (kept === 0) return refused('stale')
   const refusal = planned.length === 0 ? undefined : write(desk, head, planned)
   return refusal ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, kept }
 }
 
-/** Returns undefined if the key has the maximum of providers, and all of them last longer. */
 function planFor(
-  { store, view, nowMs }: Desk,
+  { store, view, selection, nowMs }: Desk,
   head: ProvidedHead,
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
-): Planned | undefined {
+): Planned {
   const before = view.ownProvider(key, head.peer)
   let out: ProviderRow | undefined
   if (before === undefined) {
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
       // An expired row may still hide an older one of the parent. It is removed all the same.
-      out = others.reduce((first, each) => (each.expiresAtMs < first.expiresAtMs ? each : first))
-      if (out.expiresAtMs > nowMs && out.expiresAtMs >= expiresAtMs) return undefined
+      const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
+      out = byPeer.get(selection.toEvict(byPeer, nowMs))
     }
   }
   const { peer, id, region, createdMs } = head

@@ -18,7 +18,7 @@ export const SLOTS_OF: Readonly<Record<Looked, readonly Slot[]>> = {
 export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
-  /** The peer whose quota it counts against. Empty for IPNS records, which share one quota. */
+  /** The peer or the source whose quota it counts against. Empty for IPNS records without a source. */
   readonly owner: Uint8Array
   readonly sequence: bigint
   /** Empty for a value. */
@@ -83,8 +83,8 @@ export interface SweepCursor {
 export interface Swept {
   /** Deleted rows. */
   readonly gone: readonly {
-    /** The peer whose quota it counted against, if any. */
-    readonly owner: Uint8Array | undefined
+    /** The peer or the source whose quota it counted against. */
+    readonly owner: Uint8Array
     readonly bytes: number
     readonly head?: Uint8Array
   }[]
@@ -125,7 +125,7 @@ export interface ShardStore {
   usage(owner: Uint8Array): Usage
   /** Deletes the row if both numbers are 0. */
   setUsage(owner: Uint8Array, usage: Usage): void
-  /** Counts the records and providers. It adds up the quotas of all owners, and the announcements, which have no quota. */
+  /** Counts the records and providers. It adds up the quotas of all owners. */
   counted(): number
 
   /** Deletes the rows that have ended among the next ones. It looks at `rows` rows. */

@@ -2,10 +2,10 @@
 // tests them together in random order.
 
 import { describe, expect, it } from 'vitest'
+import { encodeSource } from '../../../protocol/dht/client-source.ts'
 import {
   SHARD_FULL_RETRY_MS,
   SHARD_HELD_MAX,
-  SHARD_PROVIDERS_MAX,
   SHARD_RETRY_MS,
   SHARD_SWEEP_REST_MS,
 } from '../../../protocol/dht/shard/limits.ts'
@@ -126,15 +126,17 @@ describe('shard: quotas', () => {
     expect(world.machine(ROOT).stats(world.nowMs).records).toBe(1)
   })
 
-  it('shard quota: does not count announcements, since a peer has only one', () => {
-    const { world, one } = shard({ peerRecords: 1 })
-    const terms = { kind: 'announcement', createdMs: world.nowMs, ttlSeconds: 60 } as const
-    for (const seed of [1, 2, 3]) expect(one(put(signedOf(keyOf(seed, ROOT), terms)))).toBe('stored')
-    expect(one(put(valueRecord(keyOf(4, ROOT))))).toBe('stored')
+  it('shard quota: of an address is freed when its announcement expires', () => {
+    const { world, one } = shard({ addressRecords: 1 })
+    const source = encodeSource(peerOf('address'), 'weur')
+    const announce = (seed: number) => {
+      const terms = { kind: 'announcement', createdMs: world.nowMs, ttlSeconds: 60 } as const
+      return one({ ...put(signedOf(keyOf(seed, ROOT), terms), peerOf(seed)), source })
+    }
+    expect([announce(1), announce(2)]).toEqual(['stored', 'over-quota'])
     world.nowMs += 61_000 + SHARD_SWEEP_REST_MS
     world.wake()
-    expect(world.machine(ROOT).stats(world.nowMs).records).toBe(1)
-    expect(one(put(valueRecord(keyOf(5, ROOT))))).toBe('over-quota')
+    expect(announce(2)).toBe('stored')
   })
 
   it('shard quota: counts each provided key, and their head once', () => {
@@ -164,24 +166,17 @@ describe('shard: providers of a key', () => {
   const peersIn = (answer: ShardAnswer | undefined) =>
     answer?.kind === 'providers' ? answer.providers.map(({ peer }) => peer.join()) : []
 
-  it('shard providers: at the limit, a new one replaces the first to expire if it lasts longer', () => {
-    const { world, ask } = shard()
-    for (let peer = 0; peer < SHARD_PROVIDERS_MAX; peer++) provide(world, peer, { ttlSeconds: 600 + peer })
-    expect(provide(world, 900, { ttlSeconds: 500 })).toMatchObject({ kind: 'refused', reason: 'over-quota' })
-    expect(provide(world, 901, { ttlSeconds: 700 })).toMatchObject({ kind: 'stored', kept: 1 })
-    const peers = peersIn(ask(providers())[0])
-    expect(peers.length).toBe(SHARD_PROVIDERS_MAX)
-    expect(peers).toContain(peerOf(901).join())
-    expect(peers).not.toContain(peerOf(0).join())
-  })
-
-  it('shard providers: those of the requested region come first, then the newest', () => {
+  it('shard providers: those of the requested region come first', () => {
     const { world, ask } = shard()
     for (const [peer, region] of ['weur', 'apac', 'weur', 'apac'].entries()) {
       world.nowMs += 1_000
       provide(world, peer, { region })
     }
-    expect(peersIn(ask(providers(3, 'apac'))[0])).toEqual([3, 1, 2].map((peer) => peerOf(peer).join()))
+    expect(
+      peersIn(ask(providers(3, 'apac'))[0])
+        .slice(0, 2)
+        .sort(),
+    ).toEqual([3, 1].map((peer) => peerOf(peer).join()).sort())
   })
 
   it('shard providers: heads without keys are deleted', () => {

@@ -1,7 +1,7 @@
 // A shard's store in memory, for tests and the simulator. The rules of every store are in
 // test/dht/shard/store-compliance.ts. The edge uses SQLite.
 
-import { bytesOfProvider, bytesOfRecord, payerOf } from '../../../protocol/dht/shard/quota.ts'
+import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
 import type {
   HeadRow,
   Looked,
@@ -114,9 +114,7 @@ export class MemoryShardStore implements ShardStore {
   }
 
   counted(): number {
-    const { usages, records } = this.#tables
-    const announced = records.rows().filter(({ slot }) => slot === 'announcement').length
-    return usages.rows().reduce((sum, { records }) => sum + records, announced)
+    return this.#tables.usages.rows().reduce((sum, { records }) => sum + records, 0)
   }
 
   setUsage(owner: Uint8Array, usage: Usage): void {
@@ -138,7 +136,7 @@ export class MemoryShardStore implements ShardStore {
         earliestEndMs = Math.min(earliestEndMs, row.endsAtMs)
         continue
       }
-      if ('slot' in row) gone.push({ owner: payerOf(row), bytes: bytesOfRecord(row) })
+      if ('slot' in row) gone.push({ owner: row.owner, bytes: bytesOfRecord(row) })
       else gone.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
       ;(isRecords ? records : providers).delete(text)
     }

@@ -6,6 +6,7 @@ import { ShardMachine } from '../../../protocol/dht/shard/machine.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardStore } from '../../../protocol/dht/shard/types.ts'
 import { ShardTreeCache } from '../../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
+import { seeded } from '../../support/seeded-random.ts'
 import { MemoryShardStore, ShardTables } from './memory-store.ts'
 
 /** A call to a shard. `answers` is undefined until it ends. */
@@ -116,7 +117,7 @@ export class World {
   #life(prefix: string): Life {
     const known = this.#lives.get(prefix)
     if (known !== undefined) return known
-    const machine: Life['machine'] = new ShardMachine(prefix, this.#disks(prefix), this.config)
+    const machine: Life['machine'] = new ShardMachine(prefix, this.#disks(prefix), this.config, seeded(1))
     const made = { machine, calls: new Set<Call>(), children: new Set<never>(), isOver: false }
     this.#lives.set(prefix, made)
     return made

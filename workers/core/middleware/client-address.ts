@@ -11,7 +11,6 @@ import type { Env } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 
 const TAG_BYTES = 12
-const LABEL = utf8('waypost/1 address of a socket ')
 const subtle = crypto.subtle as unknown as Subtle
 const hash = nativeHash(subtle, keptHmacKeys(subtle, 1))
 
@@ -22,10 +21,20 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
 
 /** Returns a header for the upgrade that the object gets. */
 export async function addressHeader(request: Request, env: Env): Promise<Readonly<Record<string, string>>> {
-  const address = limitedAddress(request, env)
-  if (address === undefined) return {}
-  const mac = await hash.hmac(utf8(settings(env).PASS_SECRET), LABEL, utf8(address))
+  const mac = await hashAddress(request, env, 'a socket')
+  if (mac === undefined) return {}
   return { [ADDRESS_HEADER]: toBase64url(mac.subarray(0, TAG_BYTES)) }
+}
+
+/** Returns a keyed hash that differs for each purpose, or undefined if addresses are not limited. */
+export async function hashAddress(
+  request: Request,
+  env: Env,
+  purpose: string,
+): Promise<Uint8Array | undefined> {
+  const address = limitedAddress(request, env)
+  if (address === undefined) return undefined
+  return hash.hmac(utf8(settings(env).PASS_SECRET), utf8(`waypost/1 address of ${purpose} ${address}`))
 }
 
 /** Returns undefined if the platform does not say. */

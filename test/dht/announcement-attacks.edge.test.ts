@@ -1,0 +1,78 @@
+// An attacker invents peers and regions, so that the edge recommends them. An honest peer announces itself too.
+
+import { expect, it } from 'vitest'
+import type { Identity } from '../../protocol/core/crypto/identity.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
+import { rootOf } from '../../protocol/dht/shard-name.ts'
+import { ask, newAddress } from '../core/gate-requests.edge.ts'
+import { deployedWith } from '../core/rooms.edge.ts'
+import { passFor } from '../support/passes.ts'
+import { announces, cidText, newPeer, RECORD_TYPE, randomBytes } from './http.edge.ts'
+
+const WEUR = { continent: 'EU', longitude: '2' }
+const APAC = { continent: 'AS', longitude: '100' }
+
+/** The announcement claims the region `weur`. */
+async function announce(network: string, peer: Identity, { as = peer, from = newAddress(), cf = WEUR } = {}) {
+  const headers = {
+    Authorization: `Bearer ${await passFor(as.id, { network })}`,
+    'Content-Type': RECORD_TYPE,
+  }
+  const init = { method: 'PUT', headers, body: (await announces(peer)).bytes as never, from, cf }
+  return (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
+}
+
+/** Returns the region of each recommended peer. */
+async function recommended(network: string) {
+  const { text } = await ask(`/v1/bootstrap?peers=1&network=${network}`)
+  const peers: { id: string; region: string }[] = JSON.parse(text).peers
+  return Object.fromEntries(peers.map(({ id, region }) => [id, region]))
+}
+
+it('announcement: needs the pass of the peer that signed it', async () => {
+  const [attacker, invented, honest] = [await newPeer(), await newPeer(), await newPeer()]
+  expect(await announce('invented', invented, { as: attacker })).toBe('wrong-key')
+  expect(await announce('invented', honest)).toBe('stored')
+  expect(await recommended('invented')).toEqual({ [peerIdText(honest.id)]: 'weur' })
+})
+
+it('announcement: counts against the quota of its address, whatever pass it has', () =>
+  deployedWith({ DHT_ADDRESS_RECORDS: 1 }, async () => {
+    // Two of 17 peers share one of the 16 shards.
+    const peers = await Promise.all(Array.from({ length: 17 }, newPeer))
+    const shards = peers.map(({ id }) => peers.filter((other) => rootOf(other.id) === rootOf(id)))
+    const [first, second] = shards.find(({ length }) => length > 1) as [Identity, Identity]
+    const from = newAddress()
+    expect(await announce('quota', first, { from })).toBe('stored')
+    expect(await announce('quota', second, { from })).toBe('over-quota')
+    expect(await announce('quota', second)).toBe('stored')
+  }))
+
+it('peer sample: has the region that the edge saw, not the one that the peer claims', async () => {
+  const [liar, honest] = [await newPeer(), await newPeer()]
+  await announce('regions', liar, { cf: APAC })
+  await announce('regions', honest)
+  expect(await recommended('regions')).toEqual({
+    [peerIdText(liar.id)]: 'apac',
+    [peerIdText(honest.id)]: 'weur',
+  })
+})
+
+it('providers: are near if the edge saw them in the region, not if they claim it', async () => {
+  const [liar, honest, key] = [await newPeer(), await newPeer(), randomBytes(32)]
+  for (const [peer, region, cf] of [
+    [liar, 'weur', APAC],
+    [honest, '', WEUR],
+  ] as const) {
+    const body = (await signProvided(peer, [key], {
+      ttlSeconds: 600,
+      region,
+      createdMs: Date.now(),
+    })) as never
+    const headers = { Authorization: `Bearer ${await passFor(peer.id)}` }
+    await ask('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
+  }
+  const { text } = await ask(`/v1/dht/providers/${cidText(key)}?near=weur`)
+  expect(JSON.parse(text).providers).toMatchObject([honest, liar].map(({ id }) => ({ peer: peerIdText(id) })))
+})
