@@ -48,7 +48,7 @@ export class PrekeyPublisher {
   /** Makes the first access key, so that the first outgoing message can include it. */
   async makeAccessKey(): Promise<void> {
     await this.#state.inTurn(async () => {
-      if (this.#state.access === undefined) await this.#saveAccess([this.#newKey()], false)
+      if (this.#state.access === undefined) await this.#saveAccess([this.#newKey()])
     })
   }
 
@@ -68,27 +68,17 @@ export class PrekeyPublisher {
     return this.#state.suite.random(SIZES.hash)
   }
 
-  async #saveAccess(keys: readonly Uint8Array[], published: boolean): Promise<void> {
+  async #saveAccess(keys: readonly Uint8Array[]): Promise<void> {
     const changes: Changes = new Map()
-    this.#state.setAccess({ keys, madeAtMs: Date.now(), published }, changes)
+    this.#state.setAccess({ keys, madeAtMs: Date.now() }, changes)
     await this.#state.storage.commit(changes)
   }
 
+  /** Each run of the client publishes them once, because a thief of a pass may have replaced them. */
   async #publishAccess(): Promise<void> {
-    const state = this.#state
-    const { access } = state
-    const isFirstEdge = this.#published === undefined
+    const { access, address } = this.#state
     if (access === undefined || this.#accessKeys === access.keys) return
-    // A mailbox without prekeys may be a new one, because this device was evicted.
-    if (isFirstEdge && access.published && this.#prekeysLeft > 0) return
-    if (!(await this.#api.setAccessKeys(state.address, access.keys))) return
-    this.#accessKeys = access.keys
-    if (!isFirstEdge) return
-    await state.inTurn(async () => {
-      const changes: Changes = new Map()
-      state.setAccess({ ...access, published: true }, changes)
-      await state.storage.commit(changes)
-    })
+    if (await this.#api.setAccessKeys(address, access.keys)) this.#accessKeys = access.keys
   }
 
   async #publishPrekeys(prekeysLeft: number): Promise<void> {

@@ -123,28 +123,25 @@ export function unpackIn(bytes: Uint8Array): InRecord | undefined {
   })
 }
 
-/** This client's access keys, the newest first. `published`: the edge has them. */
+/** This client's access keys, the newest first. */
 export interface AccessRecord {
   readonly keys: readonly Uint8Array[]
   readonly madeAtMs: number
-  readonly published: boolean
 }
 
-export function packAccess({ keys, madeAtMs, published }: AccessRecord): Uint8Array {
-  const to = new Writer(128)
-    .u8(VERSION)
-    .u64(madeAtMs)
-    .u8(published ? 1 : 0)
+export function packAccess({ keys, madeAtMs }: AccessRecord): Uint8Array {
+  const to = new Writer(128).u8(VERSION).u64(madeAtMs).u8(0)
   for (const key of keys) to.bytes(key)
   return to.done()
 }
 
 export function unpackAccess(bytes: Uint8Array): AccessRecord | undefined {
   return read(bytes, (from) => {
-    const [madeAtMs, published] = [from.u64(), from.u8() === 1]
+    const madeAtMs = from.u64()
+    from.u8() // Unused. Stored records have this byte.
     const keys: Uint8Array[] = []
     while (from.remaining > 0) keys.push(from.bytes(ACCESS_KEY_BYTES))
-    return { keys, madeAtMs, published }
+    return { keys, madeAtMs }
   })
 }
 

@@ -34,6 +34,9 @@ export interface ReceptionHost {
 
 type Refusal = Extract<RefusalCode, 'malformed' | 'unexpected' | 'too-large' | 'rate-limited'>
 
+/** Puts with these refusals count as invalid frames. They cost the sender nothing, and each can wake another object. */
+const UNPROVEN: readonly string[] = ['no-such-mailbox', 'bad-access', 'bad-stamp', 'stale-stamp', 'blocked']
+
 const TOKEN_AT = 1
 const MAILBOX_AT = TOKEN_AT + 4
 const REQUEST_AT = MAILBOX_AT + PEER_ID_BYTES
@@ -94,6 +97,8 @@ export class SocketHandler {
   }
 
   #chargeInvalid(caller: Caller): void {
+    if (this.#host.callers.of(caller.socket) === undefined) return
+    this.#host.callers.remember(caller)
     if (!payForInvalidFrame(caller.record, Date.now())) this.#host.expel(caller, 'flooding')
   }
 
@@ -103,6 +108,7 @@ export class SocketHandler {
       ? ({ kind: 'stored', token, known: outcome.known, ttlS: secondsUntil(outcome.expiresAtMs) } as const)
       : ({ kind: 'refused', token, reason: outcome.reason, retryAfterMs: outcome.retryAfterMs } as const)
     this.#host.callers.send(caller, encodeMail(frame))
+    if (!outcome.ok && UNPROVEN.includes(outcome.reason)) this.#chargeInvalid(caller)
   }
 
   #refuseAll(caller: Caller, frames: readonly Uint8Array[], type: number, retryAfterMs: number): void {

@@ -151,6 +151,7 @@ them one by one, each costs a row, because the mailbox writes the others again.
 
 These figures leave out devices. The SDK asks for the recipient’s device list before a mail, which is one more request to the Worker and to an
 object. Each further device has its own mailbox and gets its own copy. A device that connects writes to the list at most once an hour.
+At each start it also sets its access rules, with one more request and one row.
 They also leave out the search for abandoned mailboxes: one row a week for the owner’s visit, and one after an alarm that leaves a mailbox empty.
 
 Setting an alarm costs a row. One alarm serves all mails that expire later. So a mailbox whose mails are kept for a week sets one alarm a week. If each mail

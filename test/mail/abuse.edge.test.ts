@@ -111,3 +111,16 @@ it.each([
   await expect.poll(() => attacker.closed?.reason, { timeout: 10_000 }).toBe('flooding')
   expect(attacker.frames.length).toBeLessThan(15)
 })
+
+it.each(['a false proof', 'an invented mailbox'])(
+  'mailbox socket: is closed after well-formed puts with %s',
+  async (fault) => {
+    const [owner, invented] = [await newOwner(), await newOwner()]
+    await allows(owner)
+    const attacker = await MailSocket.sender(owner)
+    const mailbox = fault === 'a false proof' ? owner.id : invented.id
+    const put = await contactPut(invented)
+    for (let token = 0; token < 30; token++) attacker.send({ kind: 'put', token, mailbox, ...put })
+    await expect.poll(() => attacker.closed?.reason, { timeout: 10_000 }).toBe('flooding')
+  },
+)

@@ -5,9 +5,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { identitiesIn } from '../../client/node.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
 import { reportOf } from '../support/report.ts'
 import { hasMailbox, type MailPeer, openMailPeer } from './clients.ts'
 
@@ -184,4 +186,21 @@ it('first message: the sender makes a stamp for a one-time prekey after an attac
   await alice.mail.send('hello', { to: bob.id })
   await expect.poll(bob.messages).toEqual(['hello'])
   expect(stampsNeeded).toEqual([true, false])
+})
+
+it('access rules: a mailbox that the thief of a pass closed opens again when its owner starts', async () => {
+  const [alice, bob] = [await open('alice'), await open('bob')]
+  await bob.waypost.close()
+  await fetch(`${edge.url}/v1/mailboxes/${bob.id}/access`, {
+    method: 'PUT',
+    headers: {
+      Authorization: `Bearer ${await passFor(parsePeerId(bob.id))}`,
+      'Content-Type': 'application/json',
+    },
+    body: JSON.stringify({ keys: [], strangers: false }),
+  })
+  expect(await codeOf(alice.mail.send('refused', { to: bob.id }))).toBe('not-allowed')
+  const again = await open('bob')
+  await alice.mail.send('hello', { to: bob.id })
+  await expect.poll(again.messages).toEqual(['hello'])
 })

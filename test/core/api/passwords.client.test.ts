@@ -1,6 +1,7 @@
 // Room passwords, and peers that the application never met, between Node clients and a real edge.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/features/feature-hosts.ts'
 import { clientOf } from '../../../client/core/waypost.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { PASSWORD_SIGNAL } from '../../../protocol/core/crypto/room-password.ts'
@@ -198,6 +199,7 @@ it('a peer that only a feature met delivers no message, broadcast or stream to t
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
+  hostOf(ada, 'test').joinRoom(name)
   await clientOf(ada).joinHidden(name).wait()
   await eve.join(name)
   await eve.channel('chat').send('hello', { to: ada.id })
@@ -212,4 +214,19 @@ it('a peer that only a feature met delivers no message, broadcast or stream to t
     .then(({ readable }) => readable.getReader().read())
   expect(await codeOf(reading)).toBe('reset')
   expect(inbox).toEqual([])
+})
+
+it('a message that arrives just before the application meets its sender is delivered, unless it is large', async () => {
+  const name = newRoom()
+  const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
+  const inbox = inboxOf(ada)
+  hostOf(ada, 'test').joinRoom(name)
+  await clientOf(ada).joinHidden(name).wait()
+  await bob.join(name)
+  const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
+  await Promise.all([send('early'), send('x'.repeat(70_000))])
+  expect(inbox).toEqual([])
+  await ada.join(name)
+  await send('later')
+  await expect.poll(() => inbox).toEqual(['early', 'later'])
 })
