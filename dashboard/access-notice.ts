@@ -1,7 +1,7 @@
 // Shows whether the edge is open to everyone.
 
 import { make } from './dom.ts'
-import { askFor } from './edge/request.ts'
+import { requestJson } from './edge/request.ts'
 
 const LOCKED_OUT = 'The pages Try it and Doctor have no token, so they may be refused.'
 const NOTICES = new Map<unknown, string>([
@@ -11,7 +11,7 @@ const NOTICES = new Map<unknown, string>([
 ])
 
 export async function showAccess(main: HTMLElement): Promise<void> {
-  const answer = await askFor('v1/bootstrap', ({ access }) => access)
+  const answer = await requestJson('v1/bootstrap', ({ access }) => access)
   const text = 'value' in answer && NOTICES.get(answer.value)
   if (!text) return
   const notice = make('p', { id: 'access' }, text)

@@ -1,11 +1,11 @@
-// A button for what is not done by accident: it asks back in its own place. The first press asks, the second does.
+// A button that needs two presses: the first asks for confirmation, and the second acts.
 
 import { make, setText } from './dom.ts'
 
-/** `whom`: what it does it to, for who does not see where it stands. */
-export function confirmed(text: string, whom: string, act: () => void): HTMLButtonElement {
+/** `target` names the object of the action for screen readers. */
+export function confirmButton(text: string, target: string, act: () => void): HTMLButtonElement {
   const button = make('button', { type: 'button' })
-  const label = `${text}: ${whom}`
+  const label = `${text}: ${target}`
   let isAsked = false
   const say = (asked: boolean) => {
     isAsked = asked

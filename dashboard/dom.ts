@@ -1,14 +1,12 @@
-// The few things every part of the page does with the document. Text goes in as text only: nothing here, or anywhere in
-// the dashboard, parses markup.
+// DOM helpers. They insert strings as text only: the dashboard never parses markup.
 
-/** The one element this selector finds, of the kind it must be. A page without it is a mistake of ours. */
+/** Throws if the element is missing or has another type. */
 export function find<E extends Element>(within: ParentNode, selector: string, kind: new () => E): E {
   const found = within.querySelector(selector)
   if (!(found instanceof kind)) throw new Error(`the page has no ${kind.name} at '${selector}'`)
   return found
 }
 
-/** An element with its attributes and what it holds; text goes in as text. */
 export function make<Name extends keyof HTMLElementTagNameMap>(
   name: Name,
   attributes: Readonly<Record<string, string>> = {},
@@ -20,13 +18,12 @@ export function make<Name extends keyof HTMLElementTagNameMap>(
   return element
 }
 
-/** Sets text only where it changed, so that a selection stays and nothing is laid out anew. */
+/** Skips unchanged text, which keeps the selection and avoids a layout. */
 export function setText(element: Element, text: string): void {
   if (element.textContent !== text) element.textContent = text
 }
 
-/** Replaces what a definition list says. */
-export function define(list: HTMLElement, facts: readonly (readonly [term: string, value: string])[]): void {
+export function setDefinitions(list: HTMLElement, facts: readonly (readonly [term: string, value: string])[]): void {
   facts.forEach(([term, value], at) => {
     const row = list.children[at] ?? list.appendChild(newFact())
     const [name, said] = row.children
@@ -44,7 +41,7 @@ function newFact(): HTMLElement {
 
 export type Tone = 'good' | 'relay' | 'bad' | 'quiet'
 
-/** A short state in words, with a colour and a shape that say the same. */
+/** A pill is a status label. Its colour and shape repeat the meaning of its text. */
 export function setPill(pill: HTMLElement, tone: Tone, text: string): void {
   pill.dataset.tone = tone
   setText(pill, text)
@@ -52,7 +49,7 @@ export function setPill(pill: HTMLElement, tone: Tone, text: string): void {
 
 const ANNOUNCED_FOR_MS = 5_000
 
-/** Says something to those who listen to the page: what others see happen. */
+/** Announces an event to screen readers. */
 export function announce(text: string): void {
   const line = document.createElement('p')
   line.textContent = text

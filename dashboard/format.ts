@@ -2,7 +2,7 @@
 
 const number = new Intl.NumberFormat('en')
 
-/** Never more digits than mean something: clocks here and at the edge are coarse. */
+/** Shows few digits, because the clocks of browsers and edges are coarse. */
 export function milliseconds(ms: number): string {
   return ms < 0.5 ? '<1' : number.format(Math.round(ms))
 }
@@ -33,10 +33,9 @@ export function clock(at: Date): string {
   return at.toLocaleTimeString('en-GB')
 }
 
-/** A time that may be days away. */
-export function moment(ms: number): string {
+export function dateTime(ms: number): string {
   return new Date(ms).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' })
 }
 
-/** All ids begin alike, since they say which hash they are; their ends differ. */
+/** Shows the end of the id. All ids begin with the same prefix, which names the hash. */
 export const shortId = (id: string): string => `…${id.slice(-6)}`

@@ -7,13 +7,13 @@ import { milliseconds } from './format.ts'
 import { addressOf, PAGE_NAMES, type Page, type PageName, type Route, routeOf } from './router.ts'
 
 interface PageModule {
-  /** Called once, with the empty place the page is to fill. */
+  /** Called once, with the page's empty container. */
   open(place: HTMLElement): Page
 }
 
 interface PageEntry {
   readonly title: string
-  /** A stylesheet of its own, by the name the build gives it. */
+  /** The page's stylesheet, as the build names it. */
   readonly style?: string
   load(): Promise<PageModule>
 }
@@ -36,14 +36,14 @@ function openOnce(name: PageName): Promise<Page> {
   const known = opened.get(name)
   if (known !== undefined) return known
   const entry: PageEntry = PAGES[name]
-  const page = Promise.all([entry.load(), styled(entry.style)]).then(([module]) => module.open(placeOf(name)))
+  const page = Promise.all([entry.load(), loadStylesheet(entry.style)]).then(([module]) => module.open(placeOf(name)))
   opened.set(name, page)
   // A page that could not be loaded is loaded again when it is opened next.
   page.catch(() => opened.delete(name))
   return page
 }
 
-function styled(href: string | undefined): Promise<void> {
+function loadStylesheet(href: string | undefined): Promise<void> {
   if (href === undefined) return Promise.resolve()
   return new Promise((resolve, reject) => {
     const link = make('link', { rel: 'stylesheet', href })
@@ -56,14 +56,14 @@ function styled(href: string | undefined): Promise<void> {
   })
 }
 
-async function go(): Promise<void> {
+async function navigate(): Promise<void> {
   const route = routeOf(location.hash)
   const before = shown
   shown = route
   const { title } = PAGES[route.page]
   document.title = `${title} · Waypost`
-  if (before?.page !== route.page) turnTo(route.page, before?.page)
-  // Coming back to a tab is coming back to what was shown on it.
+  if (before?.page !== route.page) switchPage(route.page, before?.page)
+  // Each tab links to the address that it last showed.
   linkTo(route.page).setAttribute('href', addressOf(route.page, route.rest))
   try {
     const page = await openOnce(route.page)
@@ -77,7 +77,7 @@ async function go(): Promise<void> {
   }
 }
 
-function turnTo(name: PageName, before: PageName | undefined): void {
+function switchPage(name: PageName, before: PageName | undefined): void {
   for (const each of PAGE_NAMES) {
     placeOf(each).hidden = each !== name
     if (each === name) linkTo(each).setAttribute('aria-current', 'page')
@@ -103,8 +103,8 @@ function showHealth(health: Health): void {
 }
 
 setText(find(document, '#host', HTMLElement), location.host)
-find(document, '#load-again', HTMLButtonElement).addEventListener('click', () => void go())
-window.addEventListener('hashchange', () => void go())
+find(document, '#load-again', HTMLButtonElement).addEventListener('click', () => void navigate())
+window.addEventListener('hashchange', () => void navigate())
 watchHealth(showHealth)
 void showAccess(find(document, 'main', HTMLElement))
-void go()
+void navigate()

@@ -1,8 +1,7 @@
 // The names of the dashboard's pages, and which page an address means.
 
-/** A page of the dashboard. */
 export interface Page {
-  /** It is what the visitor sees from now on; `rest` is what follows its name in the address, decoded. */
+  /** Called when the page is shown. `rest` is the decoded address after the page's name. */
   show(rest: string): void
   /** Another page is shown. The page stops its work here. */
   hide(): void
@@ -35,6 +34,6 @@ function decoded(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
-    return text // Not an escape after all.
+    return text // Invalid percent-encoding.
   }
 }

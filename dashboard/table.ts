@@ -2,8 +2,8 @@
 
 import { make } from './dom.ts'
 
-/** Scrolls in itself, by keyboard too. */
-export function scrolling(label: string, table: HTMLTableElement): HTMLElement {
+/** Wraps a table in a region that scrolls, also by keyboard. */
+export function scrollRegion(label: string, table: HTMLTableElement): HTMLElement {
   return make('div', { class: 'scrolling', role: 'region', tabindex: '0', 'aria-label': label }, table)
 }
 

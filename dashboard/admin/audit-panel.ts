@@ -3,9 +3,9 @@
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
 import type { AuditEntry } from '../edge/responses.ts'
-import { count, moment, shortId } from '../format.ts'
-import { columnHead, scrolling } from '../table.ts'
-import { tame } from '../untrusted-text.ts'
+import { count, dateTime, shortId } from '../format.ts'
+import { columnHead, scrollRegion } from '../table.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { reasonWords, untilWords } from './reasons.ts'
 
 const ACTS: Readonly<Record<string, string>> = {
@@ -29,7 +29,7 @@ export class AuditPanel {
       { class: 'panel', 'aria-labelledby': 'audit-title' },
       make('h2', { id: 'audit-title' }, 'What administrators did'),
       this.#said,
-      scrolling(
+      scrollRegion(
         'What administrators did',
         make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows),
       ),
@@ -54,12 +54,12 @@ function row({ atMs, act, id, by, note, terms }: AuditEntry): HTMLTableRowElemen
   return make(
     'tr',
     {},
-    make('th', { scope: 'row' }, moment(atMs)),
-    cell(known ?? tame(act, WORD_CHARS_MAX)),
+    make('th', { scope: 'row' }, dateTime(atMs)),
+    cell(known ?? sanitize(act, WORD_CHARS_MAX)),
     cell(id === '' ? '–' : shortId(id), id),
     cell(terms === undefined ? '–' : reasonWords(terms.reason)),
     cell(terms === undefined ? '–' : untilWords(terms.untilMs)),
-    cell(by === 'admin' ? 'an administrator' : tame(by, WORD_CHARS_MAX)),
-    cell(tame(note, TEXT_CHARS_MAX)),
+    cell(by === 'admin' ? 'an administrator' : sanitize(by, WORD_CHARS_MAX)),
+    cell(sanitize(note, TEXT_CHARS_MAX)),
   )
 }

@@ -1,28 +1,28 @@
 // The blacklist: shows its peers, adds one, and removes one.
 
 import { isPeerId } from '../../protocol/core/peer-id.ts'
-import { confirmed } from '../confirm-button.ts'
+import { confirmButton } from '../confirm-button.ts'
 import { announce, make, setText } from '../dom.ts'
 import { listPeer, termChoice, unlistPeer } from '../edge/blacklist.ts'
 import type { Failure } from '../edge/request.ts'
 import type { BlacklistEntry } from '../edge/responses.ts'
-import { count, moment, shortId } from '../format.ts'
-import { columnHead, scrolling } from '../table.ts'
-import { tame } from '../untrusted-text.ts'
+import { count, dateTime, shortId } from '../format.ts'
+import { columnHead, scrollRegion } from '../table.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { REASONS, reasonWords, untilWords } from './reasons.ts'
 
 const NOTE_CHARS_MAX = 500
 
-export interface BlacklistWishes {
+export interface BlacklistPanelListener {
   /** The blacklist was changed. The page must load its data again. */
   changed(): void
-  /** The token is not taken. */
+  /** The edge refused the token. */
   refused(failure: Failure): void
 }
 
 export class BlacklistPanel {
   readonly element: HTMLElement
-  readonly #wishes: BlacklistWishes
+  readonly #listener: BlacklistPanelListener
   readonly #id = make('input', {
     id: 'blacklist-id',
     autocomplete: 'off',
@@ -41,8 +41,8 @@ export class BlacklistPanel {
   readonly #rows = make('tbody', { id: 'blacklist-rows' })
   #network = ''
 
-  constructor(wishes: BlacklistWishes) {
-    this.#wishes = wishes
+  constructor(listener: BlacklistPanelListener) {
+    this.#listener = listener
     this.#id.spellcheck = false
     this.#id.setAttribute('aria-describedby', 'blacklist-problem')
     this.#reason.append(...Object.entries(REASONS).map(([code, words]) => new Option(words, code)))
@@ -55,13 +55,13 @@ export class BlacklistPanel {
       this.#form(),
       this.#problem,
       this.#said,
-      scrolling('Who is on the blacklist', table),
+      scrollRegion('Peers on the blacklist', table),
     )
   }
 
   show(network: string, entries: readonly BlacklistEntry[]): void {
     this.#network = network
-    setText(this.#said, saidOf(entries.length))
+    setText(this.#said, summaryOf(entries.length))
     this.#rows.replaceChildren(...entries.map((entry) => this.#row(entry)))
   }
 
@@ -111,19 +111,19 @@ export class BlacklistPanel {
     const answer = await unlistPeer(this.#network, id)
     if ('failure' in answer) return this.#refused(answer.failure)
     this.#done(`${shortId(id)} is off the blacklist now`)
-    // The row that had the focus is about to go.
+    // The focused row is about to be removed.
     this.#id.focus()
   }
 
   #done(text: string): void {
     setText(this.#problem, '')
     announce(text)
-    this.#wishes.changed()
+    this.#listener.changed()
   }
 
   #refused(failure: Failure): void {
     setText(this.#problem, failure.words)
-    if (failure.code.startsWith('admin-')) this.#wishes.refused(failure)
+    if (failure.code.startsWith('admin-')) this.#listener.refused(failure)
   }
 
   #row({ id, reason, source, sinceMs, untilMs, offences, note }: BlacklistEntry): HTMLTableRowElement {
@@ -134,20 +134,20 @@ export class BlacklistPanel {
       make('th', { scope: 'row', title: id }, make('span', { class: 'id' }, shortId(id))),
       cell(reasonWords(reason)),
       cell(source === 'automatic' ? 'the edge' : 'an administrator'),
-      cell(moment(sinceMs)),
+      cell(dateTime(sinceMs)),
       cell(untilWords(untilMs)),
       cell(count(offences)),
-      cell(tame(note, NOTE_CHARS_MAX)),
+      cell(sanitize(note, NOTE_CHARS_MAX)),
       make(
         'td',
         {},
-        confirmed('Take off', shortId(id), () => void this.#remove(id)),
+        confirmButton('Remove', shortId(id), () => void this.#remove(id)),
       ),
     )
   }
 }
 
-function saidOf(many: number): string {
+function summaryOf(many: number): string {
   if (many === 0) return 'The blacklist of this network is empty.'
   return many === 1 ? 'One peer is on it.' : `${count(many)} peers are on it.`
 }

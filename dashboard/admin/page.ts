@@ -2,7 +2,7 @@
 
 import { find, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
-import { askFor, type Failure } from '../edge/request.ts'
+import { requestJson, type Failure } from '../edge/request.ts'
 import { readAudit, readBlacklist } from '../edge/responses.ts'
 import { NetworkForm, networkIn } from '../network-form.ts'
 import type { Page } from '../router.ts'
@@ -67,8 +67,8 @@ class AdminPage implements Page {
     if (network === undefined || !may) return
     const query = `?network=${encodeURIComponent(network)}`
     const [list, audit] = await Promise.all([
-      askFor(`network/blacklist${query}`, readBlacklist, asked),
-      askFor(`network/audit${query}`, readAudit, asked),
+      requestJson(`network/blacklist${query}`, readBlacklist, asked),
+      requestJson(`network/audit${query}`, readAudit, asked),
     ])
     if (asked.signal.aborted) return
     const failure: Failure | undefined = 'failure' in list ? list.failure : undefined

@@ -1,7 +1,7 @@
 // Why a peer is on the blacklist, and until when, in words.
 
-import { moment } from '../format.ts'
-import { tame } from '../untrusted-text.ts'
+import { dateTime } from '../format.ts'
+import { sanitize } from '../untrusted-text.ts'
 
 export const REASONS: Readonly<Record<string, string>> = {
   admin: 'Added by an administrator',
@@ -16,7 +16,7 @@ const CODE_CHARS_MAX = 40
 
 /** An unknown reason comes from an edge of another version. */
 export function reasonWords(reason: string): string {
-  return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? tame(reason, CODE_CHARS_MAX)
+  return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? sanitize(reason, CODE_CHARS_MAX)
 }
 
-export const untilWords = (untilMs: number | null) => (untilMs === null ? 'for good' : moment(untilMs))
+export const untilWords = (untilMs: number | null) => (untilMs === null ? 'for good' : dateTime(untilMs))

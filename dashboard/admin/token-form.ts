@@ -1,4 +1,4 @@
-// Where the administrator types the token in, and takes it back.
+// The form for entering and forgetting the admin token.
 
 import { announce, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'

@@ -1,9 +1,9 @@
-// The chat: messages with what became of them, and notes about who came and left.
+// The chat: messages with their delivery states, and notes about peers that join or leave.
 
 import type { Room } from '../../client/index.ts'
 import { announce, find, make } from '../dom.ts'
 import { clock, milliseconds } from '../format.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { dotOf, type HasProfile, nameOf, type Profile } from './profile.ts'
 
 const LINES_MAX = 200
@@ -15,7 +15,7 @@ export function openChat(room: Room<Profile>): (text: string) => Promise<void> {
     // Other applications may write anything to this channel.
     if (typeof text !== 'string') return
     addMessage(from, nameOf(from), text, via)
-    announce(`${nameOf(from)}: ${tame(text, 200)}`)
+    announce(`${nameOf(from)}: ${sanitize(text, 200)}`)
   })
   return async (text) => {
     const receipt = addMessage(room, 'You', text, 'sending…')
@@ -36,13 +36,13 @@ export function openChat(room: Room<Profile>): (text: string) => Promise<void> {
   }
 }
 
-/** Returns the element that says what became of the message. */
+/** Returns the element that shows the delivery state. */
 function addMessage(from: HasProfile, name: string, text: string, state: string): HTMLElement {
   const receipt = make('span', { class: 'receipt' }, state)
   addLine(
     { class: 'message' },
     make('p', { class: 'who' }, dotOf(from), make('bdi', { class: 'name' }, name), receipt, timeNow()),
-    make('p', { class: 'text', dir: 'auto' }, tame(text, TEXT_CHARS_MAX)),
+    make('p', { class: 'text', dir: 'auto' }, sanitize(text, TEXT_CHARS_MAX)),
   )
   return receipt
 }

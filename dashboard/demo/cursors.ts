@@ -1,4 +1,4 @@
-// Where the others point on this page. A place is a share of the page's width and height, because their windows have other sizes.
+// Live cursors. Positions are fractions of the page's size, because windows differ in size.
 
 import type { Room } from '../../client/index.ts'
 import { find, make } from '../dom.ts'
@@ -14,7 +14,7 @@ export function sharePointer(room: Room<Profile>, signal: AbortSignal): void {
   page.addEventListener('pointermove', move, { signal })
 }
 
-/** Shows the pointers of the others. Other applications may be in the room too, so a place may be anything. */
+/** Validates each position, because other applications may be in the room too. */
 export function showPointers(room: Room<Profile>): void {
   const pointers = room.peers.flatMap((peer) => {
     const { x, y, color } = peer.presence

@@ -4,7 +4,7 @@ import { connect, type Room, type RoomState, type Waypost } from '../../client/i
 import { announce, find, setPill, setText, type Tone } from '../dom.ts'
 import { checkHealth } from '../edge/health.ts'
 import { addressOf, type Page } from '../router.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { addNote, openChat } from './chat.ts'
 import { sharePointer, showPointers } from './cursors.ts'
 import { showPeople } from './people.ts'
@@ -50,13 +50,13 @@ async function enter(): Promise<void> {
     const waypost = await connect(EDGE, { relayOnly: relayOnly.checked, signal })
     signal.addEventListener('abort', () => void waypost.close())
     const joined = await waypost.join<Profile>(roomName, { presence: profile, signal })
-    meet(waypost, joined, signal)
+    showRoom(waypost, joined, signal)
   } catch (error) {
     if (!signal.aborted) showState('bad', 'Not in the room', (error as Error).message)
   }
 }
 
-function meet(waypost: Waypost, joined: Room<Profile>, signal: AbortSignal): void {
+function showRoom(waypost: Waypost, joined: Room<Profile>, signal: AbortSignal): void {
   room = joined
   joined.updatePresence(profile) // It may have changed while we joined.
   send = openChat(joined)
@@ -102,7 +102,7 @@ function meet(waypost: Waypost, joined: Room<Profile>, signal: AbortSignal): voi
 
 function showState(tone: Tone, word: string, why: string): void {
   setPill(find(document, '#room-pill', HTMLElement), tone, word)
-  setText(find(document, '#room-why', HTMLElement), tame(why, ERROR_CHARS_MAX))
+  setText(find(document, '#room-why', HTMLElement), sanitize(why, ERROR_CHARS_MAX))
   find(document, '#join-again', HTMLElement).hidden = tone !== 'bad'
   announce(word)
 }
@@ -150,7 +150,7 @@ export function open(): Page {
       if (next === roomName) return
       roomName = next
       // A link may come from anyone, and so may the name in it.
-      setText(find(document, '#room-name', HTMLElement), tame(roomName, ROOM_CHARS_MAX))
+      setText(find(document, '#room-name', HTMLElement), sanitize(roomName, ROOM_CHARS_MAX))
       find(document, '#another-tab', HTMLAnchorElement).href = addressOf('try', roomName)
       setText(find(document, '#snippet', HTMLElement), snippetFor(roomName))
       void enter()

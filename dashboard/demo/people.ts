@@ -50,7 +50,7 @@ function wayOf(via: Peer['via'], notDirect: string | undefined): string {
     : 'Through the edge, until a direct connection is open'
 }
 
-/** Keeps the rows that are as before, so that text selected in them stays selected. */
+/** Keeps unchanged rows, so that text selected in them stays selected. */
 function replaceChanged(list: HTMLElement, rows: readonly HTMLElement[]): void {
   rows.forEach((row, at) => {
     const shown = list.children[at]

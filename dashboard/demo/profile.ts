@@ -1,7 +1,7 @@
 // The name and colour that a visitor shows to the others. This tab keeps ours, so a reload does not change them.
 
 import { make } from '../dom.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 
 export interface Profile {
   name: string
@@ -41,7 +41,7 @@ export function saveProfile(profile: Profile): void {
 }
 
 export function nameOf({ presence }: HasProfile): string {
-  return (typeof presence.name === 'string' && tame(presence.name, NAME_CHARS_MAX)) || 'Unnamed'
+  return (typeof presence.name === 'string' && sanitize(presence.name, NAME_CHARS_MAX)) || 'Unnamed'
 }
 
 /** The browser ignores a value that is no colour. */

@@ -7,12 +7,12 @@ import { STAMP_PUZZLES } from '../../protocol/core/crypto/admission/limits.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { isRecord, textOr } from '../edge/json.ts'
-import { type Answer, askFor } from '../edge/request.ts'
+import { type Answer, requestJson } from '../edge/request.ts'
 import { duration, milliseconds } from '../format.ts'
 import type { Finding } from './finding.ts'
 
 const SOCKET_MS = 8_000
-/** A clock that is off by more shows in times that people read; by far more, and others refuse what we sign. */
+/** A small clock error shows in displayed times. A large one makes peers refuse our records. */
 const CLOCK_WARN_MS = 60_000
 const CLOCK_BAD_MS = 600_000
 const STAMP_WARN_MS = 8_000
@@ -23,13 +23,13 @@ export interface EdgeAnswer {
   readonly iceServers: readonly IceServer[]
   readonly turn: boolean
   readonly roundTripMs: number
-  /** How far our clock is ahead of the edge's; undefined where it did not say. */
+  /** How far our clock is ahead of the edge's. Undefined if the edge sent no time. */
   readonly aheadMs: number | undefined
 }
 
 export async function askEdge(network: string): Promise<Answer<EdgeAnswer>> {
   const startedAtMs = performance.now()
-  return askFor(`v1/bootstrap?network=${encodeURIComponent(network)}`, (body) => {
+  return requestJson(`v1/bootstrap?network=${encodeURIComponent(network)}`, (body) => {
     const roundTripMs = performance.now() - startedAtMs
     if (!isRecord(body.version)) return undefined
     const challenge = textOr(body.challenge, '')
@@ -71,7 +71,7 @@ export function clockFinding(aheadMs: number | undefined): Finding {
   return { id, title, state: 'bad', what: `${what} ${meaning}`, advice }
 }
 
-interface Carried {
+interface SocketTimes {
   readonly openMs: number
   readonly roundTripMs: number
 }
@@ -92,7 +92,7 @@ export async function socketFinding(network: string, id: string): Promise<Findin
   return { id: 'socket', title, state: 'ok', what }
 }
 
-function pingThrough(network: string, id: string): Promise<Carried | undefined> {
+function pingThrough(network: string, id: string): Promise<SocketTimes | undefined> {
   const url = new URL(`v1/mailboxes/${id}?network=${encodeURIComponent(network)}`, location.href)
   url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
   return new Promise((resolve) => {
@@ -106,7 +106,7 @@ function pingThrough(network: string, id: string): Promise<Carried | undefined> 
     let openMs = 0
     let pingedAtMs = 0
     let pongs = 0
-    const end = (carried?: Carried) => {
+    const end = (carried?: SocketTimes) => {
       clearTimeout(timer)
       resolve(carried)
       socket.close()
@@ -122,7 +122,7 @@ function pingThrough(network: string, id: string): Promise<Carried | undefined> 
     }
     socket.onmessage = ({ data }) => {
       if (data !== KEEP_ALIVE_PONG) return
-      // The first may wait for the object to be made.
+      // The first ping may wait for the object to start.
       if (++pongs < 2) ping()
       else end({ openMs, roundTripMs: performance.now() - pingedAtMs })
     }

@@ -13,7 +13,7 @@ export interface Finding {
   readonly advice?: string
 }
 
-/** As the page and the report call them: not by colour alone. */
+/** Each state has a label, so that readers do not depend on colour. */
 export const STATE_WORDS: Readonly<Record<State, string>> = {
   ok: 'Fine',
   warn: 'Worth knowing',
@@ -33,7 +33,7 @@ export function verdictOf(findings: readonly Finding[]): string {
   return 'This browser connects, and everything works.'
 }
 
-/** Enough to tell networks apart, and not whose it is. */
+/** Keeps enough of an address to distinguish networks, but not to identify the user. */
 export function shortAddress(address: string): string {
   if (address.endsWith('.local')) return 'hidden'
   const parts = address.split('.')

@@ -3,13 +3,13 @@
 import type { IceServer } from '../../protocol/core/bootstrap.ts'
 import type { Candidate, Gathered } from './nat.ts'
 
-/** A STUN server that has not answered by then does not: UDP gets lost, and the browser goes on trying for half a minute. */
+/** Without this timeout, the browser retries a silent STUN server for half a minute. */
 const STUN_MS = 3_000
 const LOOPBACK_MS = 10_000
 
 const urlsOf = ({ urls }: IceServer): readonly string[] => (typeof urls === 'string' ? [urls] : urls)
 
-/** Every server among them that answers STUN over UDP: TURN servers do. Two addresses of the list are two servers. */
+/** Returns the servers that answer STUN over UDP, including TURN servers. */
 export function stunUrls(servers: readonly IceServer[]): string[] {
   const found = new Set<string>()
   for (const url of servers.flatMap(urlsOf)) {
@@ -20,9 +20,9 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
   return [...found]
 }
 
-/** Undefined where the browser makes no connection at all. */
+/** Resolves to undefined if the browser cannot create a connection. */
 export async function gather(servers: readonly IceServer[]): Promise<Gathered | undefined> {
-  // More than a few make browsers slow, and two are enough.
+  // Many servers slow the browser down, and two are enough.
   const urls = stunUrls(servers).slice(0, 3)
   let pc: RTCPeerConnection
   try {
@@ -59,7 +59,7 @@ function candidateOf({ type, address, port, foundation }: RTCIceCandidate): Cand
   return { type, address, port, foundation: foundation ?? '' }
 }
 
-/** How long it takes until two ends in this page, both of which may use TURN alone, have heard of each other; undefined: never. */
+/** Measures a TURN-only connection within this page. Resolves to undefined if it fails. */
 export async function loopback(servers: readonly IceServer[]): Promise<number | undefined> {
   const config: RTCConfiguration = {
     iceServers: servers as RTCIceServer[],
@@ -71,8 +71,8 @@ export async function loopback(servers: readonly IceServer[]): Promise<number | 
     const a = new RTCPeerConnection(config)
     const b = new RTCPeerConnection(config)
     ends.push(a, b)
-    tell(a, b)
-    tell(b, a)
+    forwardCandidates(a, b)
+    forwardCandidates(b, a)
     const channel = a.createDataChannel('doctor')
     const echoed = new Promise<boolean>((resolve) => {
       setTimeout(resolve, LOOPBACK_MS, false)
@@ -94,8 +94,8 @@ export async function loopback(servers: readonly IceServer[]): Promise<number | 
   }
 }
 
-/** Candidates found before the other has a description wait for it, in the order found. */
-function tell(from: RTCPeerConnection, to: RTCPeerConnection): void {
+/** Queues candidates in order until the receiver has a remote description. */
+function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void {
   const early: RTCIceCandidate[] = []
   const give = (candidate: RTCIceCandidate) => void to.addIceCandidate(candidate).catch(() => {})
   from.onicecandidate = ({ candidate }) => {

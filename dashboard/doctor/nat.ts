@@ -33,7 +33,7 @@ export function udpOf({ candidates, finished, errors, servers }: Gathered): Udp 
   if (mapped.length === 0) return finished && errors === 0 && candidates.length > 0 ? 'no-nat' : 'blocked'
   const doors = new Map<string, Set<number>>()
   for (const { foundation, address, port } of mapped) {
-    // By foundation: another network interface is another door, and says nothing of this one.
+    // Group by foundation, because each network interface has its own mapping.
     const place = `${foundation} ${address}`
     doors.set(place, (doors.get(place) ?? new Set()).add(port))
   }
@@ -41,9 +41,9 @@ export function udpOf({ candidates, finished, errors, servers }: Gathered): Udp 
   return servers > 1 && finished && errors === 0 ? 'endpoint-independent' : 'behind-nat'
 }
 
-const RELAYED = 'Links go through the relay, encrypted all the same.'
+const RELAYED = 'Links go through the relay, and are still encrypted.'
 
-/** Where the edge gave no answer that could name a server. */
+/** The finding for an edge that did not send its list of servers. */
 export const UDP_UNKNOWN: Finding = {
   id: 'udp',
   title: 'UDP, NAT and TURN',

@@ -72,7 +72,7 @@ function rowOf({ id, state, title, what, advice }: Finding): HTMLElement {
   return row
 }
 
-/** In the order in which one thing needs another; each is shown as soon as it is known. */
+/** Runs the checks in dependency order, and shows each finding at once. */
 async function* look(about: { version: string }): AsyncGenerator<Finding> {
   const asked = await askEdge(NETWORK)
   const answer = 'value' in asked ? asked.value : undefined
@@ -92,7 +92,7 @@ async function* look(about: { version: string }): AsyncGenerator<Finding> {
     const webrtc = webrtcFinding()
     yield webrtc
     let udp: Udp | undefined
-    // Which servers there are to ask, only the edge can say.
+    // These checks need the edge's list of ICE servers.
     if (webrtc.state === 'ok' && answer === undefined) yield UDP_UNKNOWN
     if (webrtc.state === 'ok' && answer !== undefined) {
       const gathered = await gather(answer.iceServers)
@@ -139,7 +139,7 @@ async function copyReport({ copy, report, details }: Parts): Promise<void> {
   try {
     await navigator.clipboard.writeText(report.textContent ?? '')
   } catch {
-    // No clipboard here; the text is on the page, selected now.
+    // The clipboard is unavailable, so select the text for copying by hand.
     details.open = true
     getSelection()?.selectAllChildren(report)
     return

@@ -1,4 +1,4 @@
-// Whether TURN is there, gives credentials, and carries: the last way to a peer that goes directly.
+// Checks that the edge gives TURN credentials, and that the TURN server transfers data.
 
 import { parseIceServers } from '../../protocol/core/bootstrap.ts'
 import { isRecord, textOr } from '../edge/json.ts'

@@ -1,5 +1,5 @@
-// The administrator's token, as long as this page is open: typed in by the visitor, sent in a header and nowhere else. It goes
-// into the tab's own storage only when the visitor asks for that, and into no address ever.
+// Keeps the admin token in memory, and in sessionStorage if the visitor asks for that.
+// The token travels only in a header, never in a URL.
 
 const KEPT_AS = 'waypost-admin-token'
 
@@ -15,7 +15,7 @@ export const adminToken = {
     return kept() !== undefined
   },
 
-  /** From now on every request shows it. `keep`: it outlives a reload of this tab, and ends with the tab. */
+  /** All later requests send this token. With `keep`, it survives a reload of this tab. */
   use(token: string, keep: boolean): void {
     current = token
     forgetKept()
@@ -29,13 +29,13 @@ export const adminToken = {
     for (const listener of listeners) listener()
   },
 
-  /** Told when there is another, or none any more. */
+  /** Calls the listener when the token is set or forgotten. */
   listen(changed: () => void): void {
     listeners.push(changed)
   },
 }
 
-// A browser that forbids storage throws: then the token lives as long as the page, which is what it does anyway.
+// A browser that forbids storage throws. The token then stays in memory only.
 
 function kept(): string | undefined {
   try {

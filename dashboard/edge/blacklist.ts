@@ -1,6 +1,6 @@
-// Putting a peer on the blacklist and taking it off, as the pages do it that can.
+// Requests that add a peer to the blacklist or remove it.
 
-import { type Answer, askFor } from './request.ts'
+import { type Answer, requestJson } from './request.ts'
 import { type BlacklistEntry, readEntry } from './responses.ts'
 
 const HOUR_MS = 3_600_000
@@ -13,7 +13,7 @@ export const TERMS: readonly (readonly [words: string, ms: number | null])[] = [
   ['until somebody takes it off', null],
 ]
 
-/** A choice of them. */
+/** A menu for the duration of a ban. */
 export function termChoice(id: string): HTMLSelectElement {
   const select = document.createElement('select')
   select.id = id
@@ -35,10 +35,10 @@ export function listPeer(
     ...(forMs === null ? {} : { untilMs: Date.now() + forMs }),
     ...(note === '' ? {} : { note }),
   }
-  return askFor('network/blacklist', readEntry, { method: 'POST', body })
+  return requestJson('network/blacklist', readEntry, { method: 'POST', body })
 }
 
 export function unlistPeer(network: string, id: string): Promise<Answer<true>> {
   const path = `network/blacklist/${encodeURIComponent(id)}?network=${encodeURIComponent(network)}`
-  return askFor(path, () => true as const, { method: 'DELETE' })
+  return requestJson(path, () => true as const, { method: 'DELETE' })
 }

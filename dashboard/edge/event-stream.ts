@@ -1,15 +1,15 @@
-// The edge's stream of events, read over fetch: an EventSource cannot show a token except in its address, and cannot say when it
-// last heard anything.
+// Reads the edge's server-sent events with fetch. EventSource cannot send a token in a header,
+// and does not report keep-alive comments.
 
 import { ANSWER_MS_MAX, type Failure, failureOf, headersOf } from './request.ts'
 
 export interface StreamListener {
-  /** Something came: if only a comment that keeps the connection open. */
+  /** Called for all received data, including keep-alive comments. */
   heard(): void
   event(name: string, data: unknown): void
 }
 
-/** Reads until the stream ends, which is how each of them ends sooner or later. Gives the failure where it never began. */
+/** Reads until the stream ends. Resolves to a failure only if the stream did not open. */
 export async function readEvents(
   path: string,
   listener: StreamListener,
@@ -35,7 +35,7 @@ export async function readEvents(
       parser.take(value)
     }
   } catch {
-    return undefined // Cut off, or no longer wanted: as good as ended.
+    return undefined // A broken or aborted stream counts as ended.
   } finally {
     clearTimeout(late)
   }
@@ -44,7 +44,7 @@ export async function readEvents(
 /** The longest event. A longer one is an error of the sender, and would fill our memory. */
 const PENDING_CHARS_MAX = 1 << 20
 
-/** Text in pieces of any size, as the HTML standard has an event stream written. */
+/** Parses the HTML standard's event stream format from chunks of any size. */
 export class EventParser {
   readonly #event: (name: string, data: unknown) => void
   #pending = ''
@@ -78,7 +78,7 @@ export class EventParser {
     try {
       this.#event(name || 'message', JSON.parse(text))
     } catch {
-      // Not JSON: nothing this page knows.
+      // Events that are not JSON are ignored.
     }
   }
 }

@@ -1,16 +1,15 @@
 // Requests to this edge, with their failures in words for the page.
 
 import { duration } from '../format.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { adminToken } from './admin-token.ts'
 import { isRecord, numberOr, textOr } from './json.ts'
 
 export const ANSWER_MS_MAX = 10_000
 const SAID_CHARS_MAX = 160
 
-/** It was asked and did not give what was wanted. */
 export interface Failure {
-  /** The edge's word for it; `no-answer` and `not-readable` are ours. */
+  /** The edge's error code, or the dashboard's own `no-answer` or `not-readable`. */
   readonly code: string
   /** A whole sentence. */
   readonly words: string
@@ -18,17 +17,17 @@ export interface Failure {
 
 export type Answer<T> = { readonly value: T } | { readonly failure: Failure }
 
-export interface Question {
+export interface JsonRequestOptions {
   readonly method?: 'GET' | 'POST' | 'DELETE'
   readonly body?: unknown
   readonly signal?: AbortSignal
 }
 
 /** Resolves to the result of `read` for the JSON of the answer, or to a failure if `read` returns undefined. */
-export async function askFor<T>(
+export async function requestJson<T>(
   path: string,
   read: (body: Record<string, unknown>) => T | undefined,
-  { method = 'GET', body, signal }: Question = {},
+  { method = 'GET', body, signal }: JsonRequestOptions = {},
 ): Promise<Answer<T>> {
   const limit = AbortSignal.timeout(ANSWER_MS_MAX)
   try {
@@ -64,7 +63,7 @@ const NOT_READABLE: Failure = {
 }
 
 const WORDS: Readonly<Record<string, string>> = {
-  'admin-missing': 'This needs the admin token. Type it in on the page Administration.',
+  'admin-missing': 'This needs the admin token. Enter it on the Administration page.',
   'admin-wrong': 'The admin token is wrong. Check that it is complete.',
   'admin-off': 'Administration is off, because this edge has no ADMIN_TOKEN.',
   'no-such-listing': 'This peer is not on the blacklist.',
@@ -81,7 +80,7 @@ const WORDS: Readonly<Record<string, string>> = {
 export function failureOf(status: number, said: unknown): Failure {
   const error = isRecord(said) && isRecord(said.error) ? said.error : {}
   const code = textOr(error.code, `status-${status}`)
-  const message = tame(textOr(error.message, ''), SAID_CHARS_MAX)
+  const message = sanitize(textOr(error.message, ''), SAID_CHARS_MAX)
   const known = Object.hasOwn(WORDS, code) ? WORDS[code] : undefined
   const words = known ?? (message === '' ? `The edge refused with status ${status}.` : sentence(message))
   const waitMs = numberOr(error.retryAfterMs, 0)

@@ -35,9 +35,9 @@ export interface NetworkHealth extends Counts<'peers' | 'rooms'> {
     readonly successRate: number | null
   }
   readonly refusals: readonly (readonly [code: string, count: number])[]
-  /** Undefined where the edge is of a version that says nothing of it. */
+  /** Undefined if this version of the edge does not report it. */
   readonly dht: Counts<'shards' | 'splits' | 'records' | 'bytes' | 'gets' | 'found' | 'puts'> | undefined
-  /** Undefined where it was not asked for, as in events. */
+  /** Undefined unless requested. Events never include it. */
   readonly history: readonly HistoryPoint[] | undefined
 }
 
@@ -102,7 +102,7 @@ function readPoint(point: Json): HistoryPoint[] {
   ]
 }
 
-/** The greatest first; what counts nothing is left out. */
+/** Sorts the counts in descending order, and omits zeros. */
 export function readCounts(value: unknown): (readonly [code: string, count: number])[] {
   return Object.entries(record(value))
     .flatMap(([code, counted]) => (numberOr(counted, 0) > 0 ? [[code, numberOr(counted, 0)] as const] : []))
@@ -150,7 +150,7 @@ export function readTopology(body: Json): Topology | undefined {
       members: numberOr(room.members, 0),
     }),
   )
-  // Not filtered: links name peers by their place.
+  // Not filtered, because links refer to peers by index.
   const peers = body.peers.map(record).map((peer, at): TopologyPeer => {
     const within = Array.isArray(peer.rooms) ? peer.rooms.filter((room) => rooms[room] !== undefined) : []
     return {
@@ -170,7 +170,7 @@ export function readTopology(body: Json): Topology | undefined {
   return inOrder({ atMs: numberOr(body.atMs, Date.now()), truncated, restricted, peers, rooms, links })
 }
 
-/** The edge may name the same peers in another order each time. Here they have one, so that nothing moves but for a reason. */
+/** Sorts the topology. The edge's order varies, which would move the graph needlessly. */
 function inOrder(topology: Topology): Topology {
   const [peers, peerPlaces] = sorted(topology.peers)
   const [rooms, roomPlaces] = sorted(topology.rooms)
@@ -186,7 +186,7 @@ function inOrder(topology: Topology): Topology {
   }
 }
 
-/** By id; and for each place before the place now. */
+/** Sorts by id, and maps each old index to the new one. */
 function sorted<T extends { readonly id: string }>(list: readonly T[]): readonly [T[], number[]] {
   const order = list
     .map((each, at) => ({ each, at }))
@@ -250,7 +250,7 @@ export interface AuditEntry {
   readonly id: string
   readonly by: string
   readonly note: string
-  /** Of a listing. */
+  /** Set if the action added a peer to the blacklist. */
   readonly terms: { readonly reason: string; readonly untilMs: number | null } | undefined
 }
 

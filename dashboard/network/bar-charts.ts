@@ -1,4 +1,4 @@
-// Bars beside their numbers: how much waits in each priority, and what was refused most.
+// Bar charts of waiting mail by priority, and of the most frequent refusals.
 
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { make, setText } from '../dom.ts'

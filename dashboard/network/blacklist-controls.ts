@@ -1,7 +1,7 @@
 // Lets an administrator put the chosen peer on the blacklist, or take it off. Shown after the token was given on the page Administration.
 
 import { isPeerId } from '../../protocol/core/peer-id.ts'
-import { confirmed } from '../confirm-button.ts'
+import { confirmButton } from '../confirm-button.ts'
 import { announce, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
 import { listPeer, termChoice, unlistPeer } from '../edge/blacklist.ts'
@@ -43,13 +43,13 @@ export class PeerListing {
     return [
       make('label', { for: this.#term.id }, 'For how long'),
       this.#term,
-      confirmed('Put on the blacklist', shortId(id), act),
+      confirmButton('Put on the blacklist', shortId(id), act),
     ]
   }
 
   #takeOff(network: string, id: string): HTMLElement[] {
     const act = () => void this.#act(unlistPeer(network, id), `${shortId(id)} is off the blacklist now`)
-    return [confirmed('Take off the blacklist', shortId(id), act)]
+    return [confirmButton('Take off the blacklist', shortId(id), act)]
   }
 
   async #act(asked: Promise<Answer<unknown>>, done: string): Promise<void> {

@@ -1,19 +1,19 @@
-// Charts of what the edge remembers: one for each question, all over the same time, with the newest value in words.
+// Charts of a network's history. All cover the same period, and show the newest value as text.
 
 import uPlot from 'uplot'
 import { make, setText } from '../dom.ts'
 import type { HistoryPoint } from '../edge/responses.ts'
 import { bytes, clock, count, duration, milliseconds } from '../format.ts'
-import { columnHead, scrolling } from '../table.ts'
+import { columnHead, scrollRegion } from '../table.ts'
 
 interface Line {
   readonly label: string
   readonly color: 'accent' | 'relay' | 'bad' | 'good'
-  /** `seconds`: since the point before, which counts are of. Null where nothing is known. */
+  /** `seconds` is the time since the previous point. Returns null for an unknown value. */
   readonly value: (point: HistoryPoint, seconds: number) => number | null
 }
 
-interface Question {
+interface ChartSpec {
   readonly title: string
   readonly lines: readonly Line[]
   readonly words: (value: number) => string
@@ -22,7 +22,7 @@ interface Question {
 
 const perSecond = (value: number) => `${count(Math.round(value * 10) / 10)}/s`
 
-const QUESTIONS: readonly Question[] = [
+const CHART_SPECS: readonly ChartSpec[] = [
   {
     title: 'Peers and rooms',
     lines: [
@@ -70,12 +70,12 @@ const TABLE_ROWS = 12
 
 export class Charts {
   readonly element: HTMLElement
-  readonly #charts = QUESTIONS.map((question) => new Chart(question))
+  readonly #charts = CHART_SPECS.map((spec) => new Chart(spec))
   readonly #span = make('p', { class: 'empty' }, 'No history yet.')
   readonly #table = make('tbody')
 
   constructor() {
-    const head = ['Time', ...QUESTIONS.flatMap(({ lines }) => lines.map(({ label }) => label))]
+    const head = ['Time', ...CHART_SPECS.flatMap(({ lines }) => lines.map(({ label }) => label))]
     this.element = make(
       'section',
       { class: 'panel charts-panel', 'aria-labelledby': 'charts-title' },
@@ -85,7 +85,7 @@ export class Charts {
         'details',
         {},
         make('summary', {}, 'The newest figures as a table'),
-        scrolling(
+        scrollRegion(
           'The newest figures',
           make('table', {}, make('thead', {}, make('tr', {}, ...head.map(columnHead))), this.#table),
         ),
@@ -112,7 +112,7 @@ export class Charts {
 
   #fillTable(history: readonly HistoryPoint[], seconds: readonly number[]): void {
     const rows = history.map((point, at) => {
-      const cells = QUESTIONS.flatMap(({ lines, words }) =>
+      const cells = CHART_SPECS.flatMap(({ lines, words }) =>
         lines.map(({ value }) => {
           const known = value(point, seconds[at] ?? 1)
           return make('td', {}, known === null ? '–' : words(known))
@@ -133,22 +133,22 @@ function secondsOf(history: readonly HistoryPoint[]): number[] {
 
 class Chart {
   readonly element: HTMLElement
-  readonly #question: Question
+  readonly #spec: ChartSpec
   readonly #now = make('p', { class: 'chart-now' }, '–')
   readonly #place = make('div', { class: 'chart-place', 'aria-hidden': 'true' })
   readonly #title: HTMLElement
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
 
-  constructor(question: Question) {
-    this.#question = question
-    this.#title = make('figcaption', {}, question.title)
+  constructor(spec: ChartSpec) {
+    this.#spec = spec
+    this.#title = make('figcaption', {}, spec.title)
     this.element = make('figure', { class: 'chart' }, this.#title, this.#now, this.#place)
     new ResizeObserver(() => this.#resize()).observe(this.#place)
   }
 
   show(history: readonly HistoryPoint[], seconds: readonly number[]): void {
-    const { lines, words } = this.#question
+    const { lines, words } = this.#spec
     const columns = lines.map(({ value }) => history.map((point, at) => value(point, seconds[at] ?? 1)))
     this.#data = [history.map(({ atMs }) => atMs / 1_000), ...columns]
     const newest = lines.map(({ label }, at) => {
@@ -183,13 +183,13 @@ class Chart {
       grid: { stroke: color('line'), width: 1 },
       ticks: { show: false },
     }
-    const { lines, words, max } = this.#question
+    const { lines, words, max } = this.#spec
     return {
       width,
       height: HEIGHT,
       legend: { show: false },
       cursor: { sync: { key: 'history' }, drag: { x: false, y: false }, y: false },
-      // All charts begin at nothing: half as much is to look half as high.
+      // The axis begins at zero, so that heights are proportional to values.
       scales: { y: { range: (_, __, top) => [0, max ?? Math.max(1, top * 1.1)] } },
       axes: [
         {

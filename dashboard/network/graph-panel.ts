@@ -1,4 +1,4 @@
-// The panel with the graph: picture, legend, list and details, kept to one chosen peer.
+// The graph with its legend, peer list and details. All of them share one selected peer.
 
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
@@ -11,7 +11,7 @@ import { PeerDetails } from './peer-details.ts'
 import { NetworkPeerList } from './peer-list.ts'
 
 const NO_PEERS = 'There are no peers in this network. Open the page “Try it” in another tab to add one.'
-const RESTRICTED = 'Peers and their links need the admin token. Type it in on the page Administration.'
+const RESTRICTED = 'Peers and their links need the admin token. Enter it on the Administration page.'
 
 export class GraphPanel {
   readonly element: HTMLElement
@@ -48,7 +48,7 @@ export class GraphPanel {
       make(
         'p',
         { class: 'graph-keys', id: 'graph-keys' },
-        'Drag to move (with two fingers on a touch screen), wheel or pinch to zoom; with the keyboard: arrows, + and −, 0 for all of it. The list has the same peers.',
+        'Drag to move (two fingers on a touch screen). Scroll or pinch to zoom. Keys: arrows move, + and − zoom, 0 shows all. The list has the same peers.',
       ),
     )
   }
@@ -126,7 +126,7 @@ export class GraphPanel {
     while (this.#legend.childElementCount > present.length) this.#legend.lastElementChild?.remove()
   }
 
-  /** Shows where its peers are, while it is pointed to or has the focus. */
+  /** Highlights the region's peers on hover or focus. */
   #legendItem(): HTMLLIElement {
     const button = make('button', { type: 'button', class: 'region' })
     for (const event of ['pointerenter', 'focus'])

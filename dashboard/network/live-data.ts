@@ -1,9 +1,9 @@
-// The data of a network, kept up to date by the edge's events. If the edge has no events, the page asks again and again. It asks nothing while
-// it is hidden.
+// Keeps a network's data up to date by the edge's events, or by polling if there are no events.
+// A hidden page sends no requests.
 
 import { readEvents } from '../edge/event-stream.ts'
 import { isRecord } from '../edge/json.ts'
-import { type Answer, askFor, type Failure, type Question } from '../edge/request.ts'
+import { type Answer, requestJson, type Failure, type JsonRequestOptions } from '../edge/request.ts'
 import {
   type NetworkHealth,
   type QueueStats,
@@ -14,12 +14,11 @@ import {
 } from '../edge/responses.ts'
 import { DASHBOARD_ASKS_MS } from './limits.ts'
 
-/** How fresh what is shown is. */
 export type Freshness =
   | { readonly kind: 'asking' }
-  /** `live`: by events. Otherwise by asking. */
+  /** `live` is true for events, and false for polling. */
   | { readonly kind: 'fresh'; readonly live: boolean; readonly heardAtMs: number }
-  /** Nothing came for a while: what is shown was true then. */
+  /** The edge has been silent for a while, so the data may be out of date. */
   | { readonly kind: 'stale'; readonly heardAtMs: number; readonly forMs: number }
   | { readonly kind: 'failed'; readonly failure: Failure }
 
@@ -57,7 +56,7 @@ export class Feed {
     this.#listener = listener
     listener.freshness({ kind: 'asking' })
     void this.#streamForever()
-    // With events there is little to ask for; without, all of it is news.
+    // Without events, the page must poll more often.
     const every = (ms: number) => () => (this.#live ? DASHBOARD_ASKS_MS : ms)
     void this.#every(every(ASK_EVERY_MS), this.#askHealth)
     void this.#every(every(TOPOLOGY_EVERY_MS), this.#askTopology)
@@ -74,12 +73,12 @@ export class Feed {
     return `network/${route}?network=${encodeURIComponent(this.#network)}${more}`
   }
 
-  get #question(): Question {
+  get #requestOptions(): JsonRequestOptions {
     return { signal: this.#ended.signal }
   }
 
   #askHealth = async (): Promise<void> => {
-    const answer = await askFor(this.#path('health'), readNetworkHealth, this.#question)
+    const answer = await requestJson(this.#path('health'), readNetworkHealth, this.#requestOptions)
     if (this.#ended.signal.aborted) return
     if ('failure' in answer) this.#failure = answer.failure
     else this.#tookHealth(answer.value)
@@ -88,14 +87,14 @@ export class Feed {
 
   #askTopology = async (): Promise<void> => {
     const path = this.#path('topology', `&limit=${LIMIT_PEERS}`)
-    const answer = await askFor(path, readTopology, this.#question)
+    const answer = await requestJson(path, readTopology, this.#requestOptions)
     if (this.#ended.signal.aborted) return
     if ('failure' in answer) return this.#listener.topologyFailed(answer.failure)
     this.#listener.topology(answer.value)
   }
 
   #askQueues = async (): Promise<void> => {
-    const answer = await askFor(this.#path('queue/stats'), readQueueStats, this.#question)
+    const answer = await requestJson(this.#path('queue/stats'), readQueueStats, this.#requestOptions)
     if (!this.#ended.signal.aborted) this.#listener.queues(answer)
   }
 
@@ -126,7 +125,7 @@ export class Feed {
         heard: () => {
           this.#live = true
           this.#streamPauseMs = STREAM_AGAIN_MS
-          // A comment too: nothing is new, and that is fresh.
+          // A keep-alive comment also confirms that the data is current.
           this.#heard()
         },
         event: (name: string, data: unknown) => this.#happened(name, data),

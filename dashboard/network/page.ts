@@ -1,4 +1,4 @@
-// The page "Network": how a network is, how it was, who is in it and who is connected with whom.
+// The page "Network": a network's health, history, peers and links.
 
 import { find, make } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
@@ -21,7 +21,7 @@ class NetworkPage implements Page {
   #listener: FeedListener | undefined
   #graph: GraphPanel | undefined
   #feed: Feed | undefined
-  /** Of the network that is shown, whether or not it is watched at the moment. */
+  /** Belongs to the shown network, and is kept while the page is hidden. */
   #network: string | undefined
   #isShown = false
 
@@ -54,7 +54,7 @@ class NetworkPage implements Page {
     this.#watch()
   }
 
-  /** Another network has nothing to do with what is shown: all panels are new. */
+  /** Replaces all panels, so that no data of the previous network remains. */
   #build(): void {
     this.#graph?.end()
     const panels = {

@@ -1,11 +1,11 @@
-// All that is known of one peer: what the picture shows of it in words, and what the edge says when it is asked about it.
+// The details of the selected peer, from the topology and from a request for that peer.
 
-import { define, make, setText } from '../dom.ts'
-import { askFor } from '../edge/request.ts'
+import { setDefinitions, make, setText } from '../dom.ts'
+import { requestJson } from '../edge/request.ts'
 import { type PeerFacts, readPeerFacts, type Topology, type TopologyLink } from '../edge/responses.ts'
-import { clock, count, duration, milliseconds, moment, shortId } from '../format.ts'
+import { clock, count, duration, milliseconds, dateTime, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { PeerListing } from './blacklist-controls.ts'
 
 const LINKS_SHOWN_MAX = 12
@@ -74,7 +74,7 @@ export class PeerDetails {
     const links = topology.links.filter(({ a, b }) => a === at || b === at)
     const direct = links.filter(({ path }) => path === 'direct').length
     const rooms = peer.rooms.map((room) => roomWords(topology, room))
-    define(this.#facts, [
+    setDefinitions(this.#facts, [
       ['Id', peer.id],
       ['Region', regionName(peer.region)],
       ['Rooms', rooms.length === 0 ? 'none' : rooms.join(', ')],
@@ -99,7 +99,7 @@ export class PeerDetails {
     const question = new AbortController()
     this.#question = question
     const path = `network/peer/${encodeURIComponent(id)}?network=${encodeURIComponent(this.#network)}`
-    const answer = await askFor(path, readPeerFacts, question)
+    const answer = await requestJson(path, readPeerFacts, question)
     if (question.signal.aborted) return
     if ('failure' in answer) {
       setText(this.#asked, answer.failure.words)
@@ -116,12 +116,12 @@ export class PeerDetails {
 function factWords({ seenAtMs, blacklisted }: PeerFacts): string {
   const seen = seenAtMs === null ? '' : `Last reported at ${clock(new Date(seenAtMs))}. `
   if (blacklisted === undefined) return `${seen}It is not on the blacklist.`
-  const until = blacklisted.untilMs === null ? 'for good' : `until ${moment(blacklisted.untilMs)}`
-  return `${seen}It is on the blacklist ${until}: ${tame(blacklisted.reason, ROOM_CHARS_MAX)}.`
+  const until = blacklisted.untilMs === null ? 'for good' : `until ${dateTime(blacklisted.untilMs)}`
+  return `${seen}It is on the blacklist ${until}: ${sanitize(blacklisted.reason, ROOM_CHARS_MAX)}.`
 }
 
 function roomWords({ rooms }: Topology, at: number): string {
-  const name = tame(rooms[at]?.name ?? '', ROOM_CHARS_MAX)
+  const name = sanitize(rooms[at]?.name ?? '', ROOM_CHARS_MAX)
   const members = count(rooms[at]?.members ?? 0)
   return name === '' ? `a room of ${members}` : `“${name}” (${members})`
 }

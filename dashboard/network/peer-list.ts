@@ -1,10 +1,10 @@
-// The peers as a list beside the graph: searched, walked with the arrow keys, and the same for those who see no graph.
+// A searchable list of the graph's peers, also for keyboards and screen readers.
 
 import { make, setText } from '../dom.ts'
 import type { Topology, TopologyPeer } from '../edge/responses.ts'
 import { count, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 
 export interface PeerListListener {
   chosen(peer: string | undefined): void
@@ -110,7 +110,7 @@ export class NetworkPeerList {
     option.dataset.id = id
     option.dataset.region = region
     const [name, where] = option.children
-    const names = rooms.map((room) => tame(this.#topology?.rooms[room]?.name ?? '', ROOM_CHARS_MAX))
+    const names = rooms.map((room) => sanitize(this.#topology?.rooms[room]?.name ?? '', ROOM_CHARS_MAX))
     const said = names.filter((each) => each !== '').join(', ')
     if (name !== undefined) setText(name, shortId(id))
     if (where !== undefined)

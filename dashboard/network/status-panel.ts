@@ -1,9 +1,9 @@
-// How the network is, in a word, in sentences, and in the few numbers that matter most.
+// A network's health: its status, the reasons for it, and the main figures.
 
 import { announce, make, setPill, setText, type Tone } from '../dom.ts'
 import type { NetworkHealth, Status } from '../edge/responses.ts'
 import { bytes, clock, count, duration, milliseconds } from '../format.ts'
-import { tame } from '../untrusted-text.ts'
+import { sanitize } from '../untrusted-text.ts'
 import type { Freshness } from './live-data.ts'
 
 const SAID: Readonly<Record<Status, readonly [Tone, string]>> = {
@@ -47,7 +47,7 @@ export class StatusPanel {
     if (this.#status !== undefined && this.#status !== health.status)
       announce(`The network is ${word.toLowerCase()} now`)
     this.#status = health.status
-    const reasons = health.reasons.slice(0, REASONS_MAX).map((each) => tame(each, REASON_CHARS_MAX))
+    const reasons = health.reasons.slice(0, REASONS_MAX).map((each) => sanitize(each, REASON_CHARS_MAX))
     if (this.#reasons.textContent !== reasons.join(''))
       this.#reasons.replaceChildren(...reasons.map((each) => make('li', {}, each)))
     this.#reasons.hidden = reasons.length === 0

@@ -1,9 +1,9 @@
-// One picture of the graph on a canvas. Everything of one colour goes into few strokes: a thousand peers with six thousand links
-// have to be drawn within a frame.
+// Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
+// a thousand peers with six thousand links fit into one frame.
 
 import { polygonHull } from 'd3-polygon'
 import type { Topology, TopologyLink } from '../../edge/responses.ts'
-import { tame } from '../../untrusted-text.ts'
+import { sanitize } from '../../untrusted-text.ts'
 import type { Palette } from './palette.ts'
 
 export interface View {
@@ -21,9 +21,9 @@ export interface Scene {
   readonly positions: Float32Array
   readonly hulls: readonly Hull[]
   readonly links: readonly LinkGroup[]
-  /** For each region its peers, by their places. */
+  /** The indexes of each region's peers. */
   readonly regions: ReadonlyMap<string, readonly number[]>
-  /** For each peer, who it has links with. */
+  /** The neighbours of each peer. */
   readonly neighbours: readonly (readonly TopologyLink[])[]
 }
 
@@ -50,7 +50,7 @@ export interface LinkGroup {
 }
 
 const NODE_RADIUS = 5.5
-/** Latencies are read in three kinds: at once, noticed, slow. */
+/** Links have three classes of latency: fast, noticeable and slow. */
 export const FAST_MS = 60
 export const SLOW_MS = 180
 const HULL_PADDING = 20
@@ -65,7 +65,7 @@ const FADED = 0.3
 const LABELS_MAX = 60
 const LABEL_SCALE_MIN = 1.6
 const ROOM_LABEL_CHARS = 28
-/** Half a letter's width, about. */
+/** About half the width of a letter. */
 const LABEL_CHAR_HALF = 3.4
 
 export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
@@ -89,7 +89,7 @@ export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
   }))
 }
 
-/** Around the members of each room, where they are now; the largest first. */
+/** Returns the convex hull of each room's members, largest first. */
 export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
   const members: [number, number][][] = rooms.map(() => [])
   for (const [at, peer] of peers.entries()) {
@@ -101,7 +101,7 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
     const xs = points.map(([x]) => x)
     return [
       {
-        label: tame(rooms[at]?.name ?? '', ROOM_LABEL_CHARS),
+        label: sanitize(rooms[at]?.name ?? '', ROOM_LABEL_CHARS),
         points: padded(polygonHull(points) ?? points),
         x: xs.reduce((sum, x) => sum + x, 0) / xs.length,
         top: points.reduce((top, [, y]) => Math.min(top, y), Number.POSITIVE_INFINITY),
@@ -112,7 +112,7 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
   return hulls.sort((one, other) => other.members - one.members)
 }
 
-/** The outline at some distance around, with round corners: the hull of a small circle around each of its points. */
+/** Pads an outline and rounds its corners, by taking the hull of circles around its points. */
 function padded(hull: [number, number][]): [number, number][] {
   const around = hull.flatMap(([x, y]) => CIRCLE.map(([dx, dy]): [number, number] => [x + dx, y + dy]))
   return polygonHull(around) ?? around
@@ -244,7 +244,7 @@ function drawEmphasis(
   context.stroke()
 }
 
-/** Text is as large as all text on the page, however near one looks. */
+/** Labels keep the page's font size at every zoom level. */
 function drawLabels(
   context: CanvasRenderingContext2D,
   { topology, positions, hulls }: Scene,
@@ -272,7 +272,7 @@ function drawLabels(
       ([otherX, otherY, otherHalf]) =>
         Math.abs(otherX - middle) < half + otherHalf && Math.abs(otherY - high) < 15,
     )
-    if (covered) continue // Nearer, there is room for it.
+    if (covered) continue // The label appears at a higher zoom level.
     written.push([middle, high, half])
     write(label, middle, high, palette.muted)
   }
@@ -298,7 +298,7 @@ function drawLabels(
 
 const shortLabel = (id: string) => `…${id.slice(-6)}`
 
-/** In the graph's own measure: a peer stays a dot that can be hit, from far and from near. */
+/** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
 export function radiusAt(scale: number): number {
   return NODE_RADIUS * Math.min(1.8, Math.max(0.7, scale ** -0.45))
 }

@@ -7,10 +7,10 @@ import { make } from '../../dom.ts'
 import type { Topology, TopologyLink } from '../../edge/responses.ts'
 import { draw, type Emphasis, hullsOf, linkGroups, radiusAt, type Scene } from './canvas-renderer.ts'
 import { type Palette, paletteOf } from './palette.ts'
-import type { GraphNews, GraphTask } from './worker-messages.ts'
+import type { LayoutUpdate, LayoutTask } from './worker-messages.ts'
 
 export interface GraphListener {
-  /** The pointer is over this peer, or over none any more. */
+  /** The pointer entered or left a peer. */
   pointed(peer: string | undefined): void
   chosen(peer: string | undefined): void
 }
@@ -40,7 +40,7 @@ export class GraphView {
   #tasks = 0
   #frame: number | undefined
   #hullsAtMs = 0
-  /** The visitor has not yet looked anywhere in particular: all of it is shown. */
+  /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
   constructor(listener: GraphListener) {
@@ -57,7 +57,7 @@ export class GraphView {
         this.#drawSoon()
       })
     select(this.canvas).call(this.#zoom)
-    this.#worker.addEventListener('message', ({ data }: MessageEvent<GraphNews>) => this.#moved(data))
+    this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) => this.#moved(data))
     this.canvas.addEventListener('pointermove', (event) => this.#point(this.#at(event)))
     this.canvas.addEventListener('pointerleave', () => this.#point(undefined))
     this.canvas.addEventListener('click', (event) => listener.chosen(this.#at(event)))
@@ -79,7 +79,7 @@ export class GraphView {
     }
     this.#tasks++
     const { peers, rooms, links } = topology
-    const task: GraphTask = {
+    const task: LayoutTask = {
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ id }) => id),
@@ -89,7 +89,6 @@ export class GraphView {
     this.#worker.postMessage(task)
   }
 
-  /** It is shown no more. */
   end(): void {
     this.#worker.terminate()
   }
@@ -114,7 +113,7 @@ export class GraphView {
     this.#zoom.scaleBy(select(this.canvas), factor)
   }
 
-  /** All of it, in the middle. */
+  /** Centres the graph and zooms to show all of it. */
   fit(): void {
     this.#isFitted = true
     const { positions } = this.#scene ?? {}
@@ -140,7 +139,7 @@ export class GraphView {
     select(this.canvas).call(this.#zoom.transform, transform)
   }
 
-  #moved({ task, positions, settled }: GraphNews): void {
+  #moved({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
     if (task !== this.#tasks || topology === undefined) return
     const before = this.#scene
@@ -162,7 +161,7 @@ export class GraphView {
     this.canvas.width = Math.round(clientWidth * dots)
     this.canvas.height = Math.round(clientHeight * dots)
     if (this.#isFitted) this.fit()
-    // At once, or what was drawn would be gone for a frame.
+    // Draw at once, or the canvas would be blank for a frame.
     this.#draw()
   }
 

@@ -1,5 +1,5 @@
-// Where each peer is drawn, found by forces beside the page's own thread: peers push each other away, a link pulls two together,
-// and a room pulls all who are in it.
+// Computes a force-directed layout in a Web Worker. Peers repel each other. Links and rooms
+// pull their peers together.
 
 import {
   forceCollide,
@@ -12,7 +12,7 @@ import {
   type SimulationLinkDatum,
   type SimulationNodeDatum,
 } from 'd3-force'
-import type { GraphNews, GraphTask } from './worker-messages.ts'
+import type { LayoutUpdate, LayoutTask } from './worker-messages.ts'
 
 interface Body extends SimulationNodeDatum {
   readonly key: string
@@ -24,9 +24,9 @@ type Pull = SimulationLinkDatum<Body> & { readonly ofRoom: boolean }
 
 const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
-/** A screen shows no more pictures than this. */
+/** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
-/** Forces of what was there already are only warmed up again. */
+/** An existing layout restarts with weaker forces. */
 const WARM = 0.35
 const COLD = 0.012
 
@@ -36,9 +36,9 @@ let known = new Map<string, Body>()
 let simulation: Simulation<Body, Pull> | undefined
 let running: ReturnType<typeof setTimeout> | undefined
 
-self.addEventListener('message', ({ data }: MessageEvent<GraphTask>) => begin(data))
+self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(data))
 
-function begin(graph: GraphTask): void {
+function begin(graph: LayoutTask): void {
   task++
   clearTimeout(running)
   const isNew = known.size === 0
@@ -58,18 +58,18 @@ function bodyOf(key: string, isRoom: boolean): Body {
 }
 
 /** Places new peers beside the room that they join. */
-function placeNewcomers(graph: GraphTask, rooms: readonly Body[]): void {
+function placeNewcomers(graph: LayoutTask, rooms: readonly Body[]): void {
   for (const [at, peer] of peers.entries()) {
     const [first] = graph.rooms[at] ?? []
     const room = first === undefined ? undefined : rooms[first]
     if (peer.x !== undefined || room?.x === undefined || room.y === undefined) continue
-    const angle = at * 2.4 // The golden angle: no two beside each other.
+    const angle = at * 2.4 // The golden angle spreads them evenly.
     peer.x = room.x + Math.cos(angle) * LINK_LENGTH
     peer.y = room.y + Math.sin(angle) * LINK_LENGTH
   }
 }
 
-function pullsOf(graph: GraphTask, rooms: readonly Body[]): Pull[] {
+function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
   const pulls: Pull[] = []
   for (let at = 0; at + 1 < graph.links.length; at += 2) {
     const [source, target] = [peers[graph.links[at] ?? 0], peers[graph.links[at + 1] ?? 0]]
@@ -107,7 +107,7 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
 
 function settleAtOnce(forces: Simulation<Body, Pull>): void {
   while (forces.alpha() >= COLD) forces.tick()
-  tell(true)
+  postPositions(true)
 }
 
 function step(forces: Simulation<Body, Pull>): void {
@@ -116,19 +116,19 @@ function step(forces: Simulation<Body, Pull>): void {
   do forces.tick()
   while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2)
   const settled = forces.alpha() < COLD
-  tell(settled)
+  postPositions(settled)
   if (!settled) {
     running = setTimeout(() => step(forces), Math.max(0, SHOW_EVERY_MS - (performance.now() - began)))
   }
 }
 
-function tell(settled: boolean): void {
+function postPositions(settled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
   for (const [at, { x = 0, y = 0 }] of peers.entries()) {
     positions[at * 2] = x
     positions[at * 2 + 1] = y
   }
-  const news: GraphNews = { task, positions, settled }
+  const news: LayoutUpdate = { task, positions, settled }
   // The page's own `postMessage` wants an origin; a worker's does not.
   self.postMessage(news, { transfer: [positions.buffer] })
 }

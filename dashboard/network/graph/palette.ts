@@ -1,4 +1,4 @@
-// The graph's colours, as network.css names them for each scheme: a canvas knows nothing of variables.
+// Reads the graph's colours from network.css, because a canvas cannot use CSS variables.
 
 import { REGION_ORDER } from '../../regions.ts'
 

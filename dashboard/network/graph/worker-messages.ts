@@ -1,23 +1,23 @@
 // The messages between the page and the worker that computes the layout.
 
-/** Peers by their places in a list, which is the order of the positions too. */
-export interface GraphTask {
-  /** Peers that were there before keep where they were. */
+/** Refers to peers by index. The resulting positions have the same order. */
+export interface LayoutTask {
+  /** Known peers keep their positions. */
   readonly ids: readonly string[]
-  /** For each peer, places of rooms. */
+  /** The indexes of each peer's rooms. */
   readonly rooms: readonly (readonly number[])[]
   readonly roomIds: readonly string[]
-  /** Pairs of places, one after another. */
+  /** A flat list of pairs of peer indexes. */
   readonly links: Uint32Array
-  /** Only where it ends, and not how it gets there. */
+  /** Skips the animation, and sends only the final positions. */
   readonly still: boolean
 }
 
-export interface GraphNews {
-  /** Which task this is about: news of an older one comes too late. */
+export interface LayoutUpdate {
+  /** Identifies the task, so that the page can ignore results of older ones. */
   readonly task: number
   /** x and y of each peer, one after another. */
   readonly positions: Float32Array
-  /** Nothing moves any more. */
+  /** The layout is final. */
   readonly settled: boolean
 }
