@@ -1,4 +1,4 @@
-// Lets an administrator put the chosen peer on the blacklist, or take it off. Shown after the token was given on the page Administration.
+// Adds the selected peer to the blacklist, or removes it. Shown only with the admin token.
 
 import { isPeerId } from '../../protocol/core/peer-id.ts'
 import { confirmButton } from '../confirm-button.ts'

@@ -21,7 +21,7 @@ class NetworkPage implements Page {
   #listener: FeedListener | undefined
   #graph: GraphPanel | undefined
   #feed: Feed | undefined
-  /** Belongs to the shown network, and is kept while the page is hidden. */
+  /** The name of the shown network. It is kept while the page is hidden. */
   #network: string | undefined
   #isShown = false
 

@@ -109,7 +109,7 @@ describe('join', () => {
     ['nobody answers', async () => 'http://127.0.0.1:9'],
     ['the edge fails all the time', () => answers(503, '')],
     ['the answer never ends', () => serves((_, response) => response.writeHead(200).write('{'))],
-  ])('says edge-unreachable when %s', async (_, start) => {
+  ])('join: rejects with edge-unreachable when %s', async (_, start) => {
     const url = await start()
     expect(await joinErrorAt(url, { timeoutMs: 400 })).toMatchObject({
       code: 'edge-unreachable',

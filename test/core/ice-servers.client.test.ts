@@ -163,7 +163,7 @@ describe('TURN credentials', () => {
     ['no list', refuses(200, { iceServers: {}, lifetimeMs: 1_000 })],
     ['no life', refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 })],
     ['a broken connection', (response) => response.socket?.destroy()],
-  ])('that are not given, for %s, are asked for again, and counted', async (_, fails) => {
+  ])('TURN credentials: after %s, the client counts the failure and retries', async (_, fails) => {
     answer = fails
     const ice = servers()
     const told = connection(ice)

@@ -64,7 +64,7 @@ describe('connect', () => {
       TypeError,
       /connect: identity: the directory/,
     ],
-  ])('refuses %s', async (_, edge, options, kind, message) => {
+  ])('connect: refuses %s', async (_, edge, options, kind, message) => {
     const failing = connect(loosely(edge), loosely(options))
     await expect(failing).rejects.toThrow(kind)
     await expect(failing).rejects.toThrow(message)
@@ -93,7 +93,7 @@ describe('identities', () => {
     ['an empty lock', () => kept.import('a', 'b', 'p', { lock: '' }), RangeError, /import: lock/],
     ['a directory that is no text', () => identitiesIn(loosely(7)).list(), TypeError, /the directory/],
     ['a directory of nothing', () => identitiesIn('').list(), RangeError, /the directory/],
-  ])('refuse %s', async (_, call, kind, message) => {
+  ])('identities: refuse %s', async (_, call, kind, message) => {
     const failing = call()
     await expect(failing).rejects.toThrow(kind)
     await expect(failing).rejects.toThrow(message)

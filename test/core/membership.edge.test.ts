@@ -139,7 +139,7 @@ describe('socket that a client closes', () => {
     [3000, '', 3000, ''],
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
-  ])('with %s %s ends at once with the same, and the member is gone', async (code, reason, seen, said) => {
+  ])('room: echoes the close %s %s at once, and removes the member', async (code, reason, seen, said) => {
     const room = `close ${code} ${reason?.length}`
     const alice = await RoomSocket.join(room)
     await alice.welcomed()

@@ -46,7 +46,7 @@ describe('response that differs from its description', () => {
     ['a status nobody described', answer(health, 202)],
     ['a type nobody described', answer(health, 200, 'text/html')],
     ['a refusal that is none of this route’s', answer(refusal('spent'), 503)],
-  ])('%s is seen', (_, check) => {
+  ])('OpenAPI check: detects %s', (_, check) => {
     expect(check).toThrow('GET /health')
   })
 

@@ -50,7 +50,7 @@ describe('peer id', () => {
     ['a space', ` ${good.slice(1)}`],
     ['another hash', `b${'a'.repeat(good.length - 1)}`],
     ['left-over bits that are not zero', good.slice(0, -1) + nextLetter(good.at(-1) as string)],
-  ])('is not %s', (_, text) => {
+  ])('peer id: is invalid (%s)', (_, text) => {
     expect(isPeerId(text)).toBe(false)
     expect(() => parsePeerId(text)).toThrow(RangeError)
   })

@@ -62,7 +62,7 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     ],
     ['with a network’s name that is none', '/v1/rooms/r?network=a%2Fb', hello, 'bad-request'],
     ['with an empty network’s name', '/v1/rooms/r?network=', hello, 'bad-request'],
-  ] as const)('%s', async (_, path, offered, code) => {
+  ] as const)('upgrade %s: is refused with a readable reason', async (_, path, offered, code) => {
     const response = await upgrade(path, offered)
     // A browser fails a socket if the response names a subprotocol that it did not offer, or if the
     // response names no subprotocol.
@@ -127,7 +127,7 @@ describe('frame is refused, and the socket stays open', () => {
       new Uint8Array(MESSAGE_BYTES_MAX + 1).fill(FRAME.relay),
       { code: 'too-large', refusedType: FRAME.relay },
     ],
-  ] as const)('%s', async (name, message, refusal) => {
+  ] as const)('room: refuses a frame and keeps the socket (%s)', async (name, message, refusal) => {
     const [alice, bob] = await pair(`frame ${name}`)
     alice.sendBytes(message)
     expect(await alice.next('refusal')).toEqual({ kind: 'refusal', retryAfterMs: 0, ...refusal })

@@ -240,7 +240,7 @@ describe('hello in the join', () => {
     ['is an older one', [old.m1]],
     ['is cut', [hello.m1.subarray(1)]],
     ['comes with another', [hello.m1, old.m1]],
-  ])('delays the handshake by a second if it %s, and ends nothing', async (_, heard) => {
+  ])('hello in the join: only delays the handshake by a second if it %s', async (_, heard) => {
     two = await Two.of(suite)
     await greeted(heard)
     expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])

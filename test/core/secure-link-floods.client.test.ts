@@ -54,7 +54,7 @@ describe('flood', () => {
   it.each([
     ['many', 10, HELD_RECORDS_MAX],
     ['large', 60_000, Math.floor(HELD_RECORDS_BYTES_MAX / 60_000)],
-  ])('of %s records before there are keys is held so far, and no further', async (_, bytes, most) => {
+  ])('link: buffers a limited number of %s records before it has keys', async (_, bytes, most) => {
     two = await Two.of(suite)
     const junk = new Uint8Array(bytes)
     two.carrier = (carried) =>

@@ -35,7 +35,7 @@ describe('edge with invalid settings', () => {
     Object.entries(SETTINGS)
       .filter(([, { isSecret }]) => !isSecret)
       .map(([name]) => name),
-  )('in %s names it in answer to whatever it is asked', async (name) => {
+  )('invalid setting %s: every response of the edge names it', async (name) => {
     const value = WRONG[name] ?? 'much'
     await deployedWith({ [name]: value }, async () => {
       for (const path of ['/health', '/v1/bootstrap', '/nothing', '/v1/turn']) {

@@ -132,7 +132,7 @@ describe('credentials of Cloudflare’s TURN service', () => {
     ['gives what browsers block alone', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
     ['gives URLs of another kind', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
     ['goes on without end', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
-  ])('are refused, as 502, where the service %s', async (_, status, body) => {
+  ])('TURN credentials: the edge answers 502 if the service %s', async (_, status, body) => {
     answer = answers(status, body)
     const { status: got, body: said } = await ask()
     expect([got, said.error.code]).toEqual([502, 'turn-refused'])

@@ -40,7 +40,7 @@ describe('doctor: the UDP finding for ICE candidates', () => {
     ['refusals', gathered([], { errors: 2 }), 'blocked'],
     ['no interface at all', { ...gathered([]), candidates: [] }, 'blocked'],
     ['no server', gathered([], { servers: 0 }), 'none-asked'],
-  ])('of %s', (_, seen, udp) => {
+  ])('doctor: classifies UDP for %s', (_, seen, udp) => {
     expect(udpOf(seen)).toBe(udp)
   })
 })

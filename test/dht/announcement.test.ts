@@ -77,7 +77,7 @@ describe('announcement', () => {
     ['a region of 16', { region: long(16) }],
     ['four edges', { edges: ['a', 'b', 'c', 'd'] }],
     ['the last era', { node: { era: 2 ** 32 - 1, stamp: 'AAAAAA' } }],
-  ])('may have %s', (_, fields) => {
+  ])('announcement: may have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeDefined()
   })
 
@@ -115,7 +115,7 @@ describe('announcement', () => {
     ['a stamp of 3 bytes', { node: { era: 1, stamp: 'AAAA' } }],
     ['a stamp of 5 bytes', { node: { era: 1, stamp: 'AAAAAAA' } }],
     ['a stamp of two spellings', { node: { era: 1, stamp: 'AAAAAB' } }],
-  ])('may not have %s', (_, fields) => {
+  ])('announcement: may not have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeUndefined()
   })
 

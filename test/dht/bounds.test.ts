@@ -70,7 +70,7 @@ describe('record limits', () => {
     ['a TTL of no number', { ttlSeconds: Number.NaN }],
     ['a TTL of 33 bits', { ttlSeconds: 2 ** 32 }],
     ['an announcement with a salt', { kind: 'announcement' }],
-  ])('nobody writes %s', (_, wrong) => {
+  ])('record: the encoder refuses %s', (_, wrong) => {
     expect(() => signedOf({ kind: 'name', ...TERMS, ...wrong })).toThrow(RangeError)
   })
 
@@ -164,7 +164,7 @@ describe('limits of provider lists', () => {
     ['a root of 31 bytes', { root: filled(31, 0) }],
     ['a time before time', { createdMs: -1 }],
     ['a TTL between seconds', { ttlSeconds: 1.5 }],
-  ])('nobody writes a head of %s', (_, wrong) => {
+  ])('provider list: the encoder refuses a head with %s', (_, wrong) => {
     expect(() => withTerms(wrong)).toThrow(RangeError)
   })
 

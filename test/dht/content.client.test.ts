@@ -202,7 +202,7 @@ describe('readDag()', () => {
         return address
       },
     ],
-  ])('refuses %s', async (_, code, make) => {
+  ])('readDag(): refuses %s', async (_, code, make) => {
     expect(await failing(make)).toBe(code)
   })
 

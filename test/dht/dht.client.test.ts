@@ -320,7 +320,7 @@ describe('DHT: invalid arguments', () => {
       TypeError,
       /get: onProgress/,
     ],
-  ])('%s', async (_, act, kind, message) => {
+  ])('DHT: rejects an invalid argument (%s)', async (_, act, kind, message) => {
     const error = await act(await connects()).catch((problem: unknown) => problem)
     expect(error).toBeInstanceOf(kind)
     expect((error as Error).message).toMatch(message)

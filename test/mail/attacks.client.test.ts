@@ -194,7 +194,7 @@ describe('malicious mailbox', () => {
       },
     ],
     ['never sends a frame', () => {}],
-  ])('%s is tried again after growing pauses', async (_, act) => {
+  ])('mail: the client retries with backoff if the mailbox %s', async (_, act) => {
     edge.lies.home = (home) => {
       act(home)
       return true

@@ -88,7 +88,7 @@ describe('an edge that gives a sender', () => {
       },
     ],
     ['half of the bytes', async (owner) => (await madeBy(owner)).head.subarray(0, HEAD_BYTES / 2)],
-  ])('%s as prekeys gets no letter', async (_, bundle) => {
+  ])('mail: is not sent if the edge gives %s as prekeys', async (_, bundle) => {
     expect(await outcomeOf(bundle)).toEqual(['not-allowed', 0])
   })
 })

@@ -188,7 +188,7 @@ describe('mailbox owner', () => {
       'bad-request',
     ],
     ['no mailbox', () => MailSocket.offering('/v1/mailboxes/none', [SUBPROTOCOL]), 'bad-request'],
-  ])('is turned away with %s, and leaves no trace', async (_, opens, code) => {
+  ])('mailbox: refuses an owner with %s, and stores nothing', async (_, opens, code) => {
     const owner = await newOwner()
     const socket = await opens(owner)
     expect(await socket.next('refusal')).toMatchObject({ code })

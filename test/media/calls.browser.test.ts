@@ -96,7 +96,7 @@ const sees = (page: Page, names: readonly string[]) =>
 const reportOf = (page: Page) => page.evaluate(() => globalThis.call.waypost.status().report)
 
 describe('a call', () => {
-  it('carries sound and pictures both ways, also after the network changed, until it ends', async () => {
+  it('call: carries audio and video both ways, also after a network change, until it ends', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
     await Promise.all([share(ada), share(bob)])
@@ -123,7 +123,7 @@ describe('a call', () => {
     for (const page of [bob, eve]) await sees(page, ['Ada ended'])
   })
 
-  it('with one peer is not for the others', async () => {
+  it('call: media for one peer does not reach the others', async () => {
     const room = newRoom()
     const [ada, bob, eve] = [await join('Ada', room), await join('Bob', room), await join('Eve', room)]
     await ada.waitForFunction(() => globalThis.call.room.peers.length === 2)

@@ -40,7 +40,7 @@ const shows = (page: Page, id: string, text: string) =>
   expect.poll(() => page.locator(`#${id}`).textContent()).toBe(text)
 
 describe('components in a room', () => {
-  it('show their presence to each other, and leave when they are unmounted', async () => {
+  it('components: show their presence to each other, and leave when they are unmounted', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'peers', 'Bob 0')
@@ -53,7 +53,7 @@ describe('components in a room', () => {
     await shows(bob, 'peers', '')
   })
 
-  it('join again when the password changes, and give a wrong one to the error boundary', async () => {
+  it('components: rejoin with a new password, and a wrong one reaches the error boundary', async () => {
     const room = newRoom()
     const ada = await browser.page()
     await ada.addScriptTag({ content: script })
@@ -67,7 +67,7 @@ describe('components in a room', () => {
     expect(await ada.locator('#error').textContent()).toBe('wrong-password')
   })
 
-  it('render only when what they select changes', async () => {
+  it('components: render only when what they select changes', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'names', 'Bob')
@@ -77,7 +77,7 @@ describe('components in a room', () => {
     expect(await ada.evaluate(() => app.renders.names)).toBe(before)
   })
 
-  it('answer a request with their latest listener', async () => {
+  it('components: answer a request with their latest listener', async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'peers', 'Bob 0')
@@ -88,7 +88,7 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('give the error to the error boundary if the room cannot be joined', async () => {
+  it('components: give the error to the error boundary if the room cannot be joined', async () => {
     const page = await open('Ada', newRoom(), 'http://127.0.0.1:9')
     await shows(page, 'joining', 'Joining')
     await shows(page, 'error', 'edge-unreachable')

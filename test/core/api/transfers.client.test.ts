@@ -122,7 +122,7 @@ describe('stream from a hostile sender', () => {
     ['a file without a size', [header('room', 'files', { name: 'a', type: '' })]],
     ['a file of a negative size', [header('room', 'files', { name: 'a', type: '', size: -1 })]],
     ['a room that is no text', [header(1, 'files')]],
-  ])('is refused with %s', async (_, chunks) => {
+  ])('stream: is refused if it has %s', async (_, chunks) => {
     await expect(receiveStream(streamOf(...(chunks as Uint8Array<ArrayBuffer>[])))).rejects.toThrow()
   })
 })

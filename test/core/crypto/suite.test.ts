@@ -70,7 +70,7 @@ const MISTAKES: Readonly<Record<string, (right: Suite) => Suite>> = {
 }
 
 describe('the comparison finds a mistake', () => {
-  it.each(Object.keys(MISTAKES))('in one implementation of %s', async (algorithm) => {
+  it.each(Object.keys(MISTAKES))('comparison: finds a faulty %s', async (algorithm) => {
     const wrong = MISTAKES[algorithm]?.(suites.native) as Suite
     const report = await differential({ right: suites.native, wrong })
     expect(report.wrong.filter((what) => what.startsWith(`${algorithm}, right with wrong`))).not.toEqual([])

@@ -39,7 +39,7 @@ describe('fingerprint', () => {
     ['too much', sdp(line(`${hex('ab')}:00`))],
     ['what is no number', sdp(line(hex('xy')))],
     ['one in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
-  ])('is not made of %s', (_, text) => {
+  ])('fingerprint: is undefined for %s', (_, text) => {
     expect(fingerprintOf(text)).toBeUndefined()
   })
 })

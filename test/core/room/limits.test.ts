@@ -36,7 +36,7 @@ describe('invalid frame', () => {
       'too-large',
       FRAME.relay,
     ],
-  ] as const)('%s is told so, and stays', (_, bytes, code, refusedType) => {
+  ] as const)('room: refuses an invalid frame and keeps its sender (%s)', (_, bytes, code, refusedType) => {
     const { room, alice, bob } = two()
     alice.sendsBytes(bytes)
     expect(alice.hears('refusal')).toEqual([{ kind: 'refusal', code, refusedType, retryAfterMs: 0 }])

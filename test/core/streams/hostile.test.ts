@@ -187,7 +187,7 @@ describe('invalid messages', () => {
       [open(0), { kind: 'refuse', stream: 0, reason: 'unwanted' }],
       ['unexpected'],
     ],
-  ] as const)('%s is dropped', (_, frames, reasons) => {
+  ] as const)('streams: an invalid message is dropped (%s)', (_, frames, reasons) => {
     expect(drops(new Victim().hears(frames))).toEqual(reasons)
   })
 

@@ -37,7 +37,7 @@ describe('traceparent', () => {
     `00-${TRACE}-${'0'.repeat(16)}-01`,
     `cc-${TRACE}-${SPAN}-01.future`,
     ` 00-${TRACE}-${SPAN}-01`,
-  ])('is none: %s', (text) => {
+  ])('traceparent: "%s" is invalid', (text) => {
     expect(parseTraceparent(text)).toBe(undefined)
   })
 

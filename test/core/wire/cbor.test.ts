@@ -62,7 +62,7 @@ describe('value that arrives as it was sent', () => {
         new BigUint64Array([5n]),
       ],
     ],
-  ])('%s', (_, values) => {
+  ])('CBOR: values arrive unchanged (%s)', (_, values) => {
     expect(arriving(values)).toStrictEqual(values)
   })
 
@@ -111,7 +111,7 @@ describe('value that would arrive changed is refused', () => {
     [new DataView(new ArrayBuffer(1)), 'message is an instance of DataView'],
     [loop, 'message.list[0].back contains itself'],
     [{ a: JSON.parse('{"__proto__": {"isAdmin": true}}') }, 'message.a.__proto__ is not allowed'],
-  ])('%#: %s', (value, problem) => {
+  ])('CBOR: the encoder refuses a value that would change (%#: %s)', (value, problem) => {
     expect(() => encodeCbor([value], 'message')).toThrow(TypeError)
     expect(() => encodeCbor([value], 'message')).toThrow(problem)
   })
@@ -156,7 +156,7 @@ describe('bytes of a hostile peer', () => {
     ['ten thousand levels of lists', '81'.repeat(10_000)],
     ['ten thousand tags', 'c1'.repeat(10_000)],
     ['ten thousand levels of maps', 'd90103a101'.repeat(10_000)],
-  ])('%s is refused', (_, text) => {
+  ])('CBOR: the decoder refuses %s', (_, text) => {
     expect(() => decodeCbor(bytes(text))).toThrow(WireError)
   })
 

@@ -210,7 +210,7 @@ describe('a message of the mailbox', () => {
     ['no frame', Uint8Array.of(0xee, 1, 2)],
     ['a letter cut short', encodeMail(letter(1)).subarray(0, 12)],
     ['ready, cut short', encodeMail(READY).subarray(0, 5)],
-  ])('that is malformed is counted: %s', (_, bytes) => {
+  ])('mailbox client: counts a malformed message (%s)', (_, bytes) => {
     expect(home().sends(bytes).told.at(-1)).toBe('drop malformed')
     expect(new Scene().starts().sends(bytes).machine.state).toBe('connecting')
   })

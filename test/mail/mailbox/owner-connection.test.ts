@@ -106,7 +106,7 @@ describe('owner that reconnects', () => {
     ['no cursor', () => undefined],
     ['a cursor that is none', () => new Uint8Array(34).fill(0xff)],
     ['a cursor of another length', () => new Uint8Array(33)],
-  ])('with %s is sent everything', (_, cursor) => {
+  ])('mailbox: sends all mail to an owner that reconnects with %s', (_, cursor) => {
     const box = new Box()
     for (const n of [1, 2]) box.put(n)
     box.owner()
