@@ -23,7 +23,10 @@ export function setText(element: Element, text: string): void {
   if (element.textContent !== text) element.textContent = text
 }
 
-export function setDefinitions(list: HTMLElement, facts: readonly (readonly [term: string, value: string])[]): void {
+export function setDefinitions(
+  list: HTMLElement,
+  facts: readonly (readonly [term: string, value: string])[],
+): void {
   facts.forEach(([term, value], at) => {
     const row = list.children[at] ?? list.appendChild(newFact())
     const [name, said] = row.children

@@ -36,7 +36,9 @@ function openOnce(name: PageName): Promise<Page> {
   const known = opened.get(name)
   if (known !== undefined) return known
   const entry: PageEntry = PAGES[name]
-  const page = Promise.all([entry.load(), loadStylesheet(entry.style)]).then(([module]) => module.open(placeOf(name)))
+  const page = Promise.all([entry.load(), loadStylesheet(entry.style)]).then(([module]) =>
+    module.open(placeOf(name)),
+  )
   opened.set(name, page)
   // A page that could not be loaded is loaded again when it is opened next.
   page.catch(() => opened.delete(name))

@@ -2,7 +2,7 @@
 
 import { find, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
-import { requestJson, type Failure } from '../edge/request.ts'
+import { type Failure, requestJson } from '../edge/request.ts'
 import { readAudit, readBlacklist } from '../edge/responses.ts'
 import { NetworkForm, networkIn } from '../network-form.ts'
 import type { Page } from '../router.ts'

@@ -3,7 +3,7 @@
 
 import { readEvents } from '../edge/event-stream.ts'
 import { isRecord } from '../edge/json.ts'
-import { type Answer, requestJson, type Failure, type JsonRequestOptions } from '../edge/request.ts'
+import { type Answer, type Failure, type JsonRequestOptions, requestJson } from '../edge/request.ts'
 import {
   type NetworkHealth,
   type QueueStats,

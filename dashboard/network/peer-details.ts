@@ -1,9 +1,9 @@
 // The details of the selected peer, from the topology and from a request for that peer.
 
-import { setDefinitions, make, setText } from '../dom.ts'
+import { make, setDefinitions, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'
 import { type PeerFacts, readPeerFacts, type Topology, type TopologyLink } from '../edge/responses.ts'
-import { clock, count, duration, milliseconds, dateTime, shortId } from '../format.ts'
+import { clock, count, dateTime, duration, milliseconds, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
 import { PeerListing } from './blacklist-controls.ts'

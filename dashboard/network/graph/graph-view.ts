@@ -7,7 +7,7 @@ import { make } from '../../dom.ts'
 import type { Topology, TopologyLink } from '../../edge/responses.ts'
 import { draw, type Emphasis, hullsOf, linkGroups, radiusAt, type Scene } from './canvas-renderer.ts'
 import { type Palette, paletteOf } from './palette.ts'
-import type { LayoutUpdate, LayoutTask } from './worker-messages.ts'
+import type { LayoutTask, LayoutUpdate } from './worker-messages.ts'
 
 export interface GraphListener {
   /** The pointer entered or left a peer. */

@@ -12,7 +12,7 @@ import {
   type SimulationLinkDatum,
   type SimulationNodeDatum,
 } from 'd3-force'
-import type { LayoutUpdate, LayoutTask } from './worker-messages.ts'
+import type { LayoutTask, LayoutUpdate } from './worker-messages.ts'
 
 interface Body extends SimulationNodeDatum {
   readonly key: string
