@@ -7,14 +7,14 @@ import { type Announcement, encodeAnnouncement } from '../../protocol/dht/record
 /** Length of a node's claim as JSON. */
 const NODE_CLAIM_BYTES = 64
 
-export type Ours = Pick<Announcement, 'node' | 'edges'>
+export type ClientFields = Pick<Announcement, 'node' | 'edges'>
 
 /** Throws a RangeError if the application says too much, or something malformed. */
 export function announcementOf(
-  said: Omit<Announcement, keyof Ours>,
-  { node, edges = [] }: Ours = {},
+  fields: Omit<Announcement, keyof ClientFields>,
+  { node, edges = [] }: ClientFields = {},
 ): Uint8Array<ArrayBuffer> {
-  const bytes = encodeAnnouncement(said)
+  const bytes = encodeAnnouncement(fields)
   let room = DHT_ANNOUNCEMENT_BYTES_MAX - bytes.length
   const fits = (bytesMore: number) => {
     if (bytesMore > room) return false
@@ -24,5 +24,5 @@ export function announcementOf(
   const ours: { node?: Announcement['node']; edges?: Announcement['edges'] } = {}
   if (node !== undefined && fits(NODE_CLAIM_BYTES)) ours.node = node
   if (edges.length > 0 && fits(utf8(JSON.stringify({ edges })).length)) ours.edges = edges
-  return encodeAnnouncement({ ...said, ...ours })
+  return encodeAnnouncement({ ...fields, ...ours })
 }

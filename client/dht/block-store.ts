@@ -16,8 +16,8 @@ import {
 } from '../../protocol/dht/content-limits.ts'
 import type { HashCode } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/identity/storage.ts'
-import { type Address, tryAddress } from './cids.ts'
-import type { Block, Tree } from './unixfs.ts'
+import { type ContentAddress, tryAddress } from './cids.ts'
+import type { Block, FileTree } from './unixfs.ts'
 
 const VERSION = 1
 const DIGEST_BYTES = 32
@@ -27,8 +27,8 @@ interface Listed {
   readonly length: number
 }
 
-export interface Content {
-  readonly root: Address
+export interface StoredContent {
+  readonly root: ContentAddress
   readonly untilMs: number
   readonly blocks: readonly Listed[]
 }
@@ -38,7 +38,7 @@ type Changes = Map<string, Uint8Array | undefined>
 export class BlockStore {
   readonly #storage: Storage
   readonly #nowMs: () => number
-  readonly #contents = new Map<string, Content>()
+  readonly #contents = new Map<string, StoredContent>()
   /** By block: how many contents list it. */
   readonly #uses = new Map<string, number>()
   #bytes = 0
@@ -54,11 +54,11 @@ export class BlockStore {
     return kept
   }
 
-  get contents(): readonly Content[] {
+  get contents(): readonly StoredContent[] {
     return [...this.#contents.values()]
   }
 
-  has(root: Address): boolean {
+  has(root: ContentAddress): boolean {
     return this.#contents.has(root.cid.toString())
   }
 
@@ -73,7 +73,7 @@ export class BlockStore {
   }
 
   /** Stores the content until this time, or longer if it is stored already. Rejects with `too-large` before it writes anything. */
-  keep(tree: Tree, untilMs: number, signal: AbortSignal): Promise<void> {
+  keep(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
     return this.#inTurn(async () => {
       signal.throwIfAborted()
       const known = this.#contents.get(tree.root.cid.toString())
@@ -98,7 +98,7 @@ export class BlockStore {
     })
   }
 
-  forget(root: Address): Promise<void> {
+  forget(root: ContentAddress): Promise<void> {
     return this.#inTurn(async () => {
       const content = this.#contents.get(root.cid.toString())
       if (content !== undefined) await this.#forget(content)
@@ -120,13 +120,13 @@ export class BlockStore {
     await this.#storage.commit(changes)
   }
 
-  async #prolong(content: Content, untilMs: number): Promise<void> {
+  async #prolong(content: StoredContent, untilMs: number): Promise<void> {
     const longer = { ...content, untilMs }
     await this.#storage.commit(new Map([this.#entry(longer, true)]))
     this.#contents.set(content.root.cid.toString(), longer)
   }
 
-  async #forget(content: Content): Promise<void> {
+  async #forget(content: StoredContent): Promise<void> {
     const changes: Changes = new Map([[contentName(content.root.cid.toString()), undefined]])
     for (const { name } of content.blocks) {
       const text = blockText(name)
@@ -142,7 +142,7 @@ export class BlockStore {
     }
   }
 
-  #list(content: Content): void {
+  #list(content: StoredContent): void {
     this.#contents.set(content.root.cid.toString(), content)
     for (const { name, length } of content.blocks) {
       const text = blockText(name)
@@ -153,7 +153,7 @@ export class BlockStore {
   }
 
   #checkRoom(fresh: readonly Block[]): void {
-    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) throw noRoom()
+    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) throw storeFullError()
     if (this.#uses.size + fresh.length > KEPT_BLOCKS_MAX || this.#contents.size >= KEPT_CONTENTS_MAX)
       throw tooLarge(
         `at most ${KEPT_CONTENTS_MAX} contents of ${KEPT_BLOCKS_MAX} blocks can be stored; delete some with forget()`,
@@ -176,7 +176,7 @@ export class BlockStore {
     this.#contents.clear()
     this.#uses.clear()
     this.#bytes = 0
-    const over: Content[] = []
+    const over: StoredContent[] = []
     for (const [, bytes] of await this.#storage.list(CONTENT)) {
       const read = unpack(bytes)
       if (read === undefined) continue
@@ -186,7 +186,7 @@ export class BlockStore {
     for (const content of over) await this.#forget(content)
   }
 
-  #entry(content: Content, isComplete: boolean): [string, Uint8Array] {
+  #entry(content: StoredContent, isComplete: boolean): [string, Uint8Array] {
     return [contentName(content.root.cid.toString()), pack(content, isComplete)]
   }
 }
@@ -195,7 +195,7 @@ const CONTENT = 'content/'
 const contentName = (root: string) => CONTENT + root
 const blockName = (text: string) => `block/${text}`
 
-function pack({ root, untilMs, blocks }: Content, isComplete: boolean): Uint8Array {
+function pack({ root, untilMs, blocks }: StoredContent, isComplete: boolean): Uint8Array {
   const to = new Writer(64 + blocks.length * 40)
     .u8(VERSION)
     .u8(isComplete ? 1 : 0)
@@ -206,7 +206,9 @@ function pack({ root, untilMs, blocks }: Content, isComplete: boolean): Uint8Arr
 }
 
 /** Returns undefined for a record of another version. It stays as it is. */
-function unpack(bytes: Uint8Array): { readonly content: Content; readonly isComplete: boolean } | undefined {
+function unpack(
+  bytes: Uint8Array,
+): { readonly content: StoredContent; readonly isComplete: boolean } | undefined {
   try {
     const from = new Reader(bytes)
     if (from.u8() !== VERSION) return undefined
@@ -230,7 +232,7 @@ function readName(from: Reader): BlockName {
   return { code: from.u8() as HashCode, digest: from.bytes(DIGEST_BYTES).slice() }
 }
 
-export function noRoom(): WaypostError {
+export function storeFullError(): WaypostError {
   return tooLarge(`at most ${KEPT_BYTES_MAX} bytes of content can be stored; delete some with forget()`)
 }
 

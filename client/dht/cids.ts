@@ -10,14 +10,14 @@ export const DAG_PB = 0x70
 const DIGEST_BYTES = 32
 
 /** A CID whose hash the DHT can look up. */
-export interface Address {
+export interface ContentAddress {
   readonly cid: CID
   readonly codec: number
   readonly block: BlockName
 }
 
 /** Throws a TypeError or RangeError if the value is no CID, or if its hash is not SHA-256 or BLAKE3. */
-export function addressOf(what: string, value: unknown): Address {
+export function contentAddressOf(what: string, value: unknown): ContentAddress {
   const cid = parsed(what, value)
   const address = tryAddress(cid)
   if (address === undefined)
@@ -26,7 +26,7 @@ export function addressOf(what: string, value: unknown): Address {
 }
 
 /** Returns undefined for another hash. */
-export function tryAddress(cid: CID): Address | undefined {
+export function tryAddress(cid: CID): ContentAddress | undefined {
   const { code, digest } = cid.multihash
   if (digest.length !== DIGEST_BYTES || !isHashCode(code)) return undefined
   return { cid, codec: cid.code, block: { code, digest } }

@@ -9,12 +9,12 @@ import {
   EXCHANGE_WANTS_MAX,
   TREE_DEPTH_MAX,
 } from '../../protocol/dht/content-limits.ts'
-import { type Address, RAW } from './cids.ts'
+import { type ContentAddress, RAW } from './cids.ts'
 import type { Block, ReadNode } from './unixfs.ts'
 
 export interface DagSource {
   /** Resolves to the verified block. */
-  readonly block: (address: Address) => Promise<Uint8Array>
+  readonly block: (address: ContentAddress) => Promise<Uint8Array>
   readonly readNode: (bytes: Uint8Array) => ReadNode
   readonly progressed: (bytes: number, total: number) => void
   /** Called once for each block. Leaves are views of the result. */
@@ -22,7 +22,7 @@ export interface DagSource {
 }
 
 interface Part {
-  readonly address: Address
+  readonly address: ContentAddress
   readonly at: number
   /** Undefined for the root. Only the root says how long the content is. */
   readonly bytes: number | undefined
@@ -35,7 +35,7 @@ interface Placed {
 }
 
 export async function readDag(
-  root: Address,
+  root: ContentAddress,
   source: DagSource,
   signal: AbortSignal,
 ): Promise<Uint8Array<ArrayBuffer>> {

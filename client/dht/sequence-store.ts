@@ -16,7 +16,7 @@ const VERSION = 1
 const ENTRY_BYTES = KEY_BYTES + 8
 
 type Page = Map<string, { readonly key: Uint8Array; readonly sequence: bigint }>
-export type Whose = 'own' | 'seen'
+export type SequenceOrigin = 'own' | 'seen'
 
 export class SequenceStore {
   readonly #storage: Storage
@@ -28,13 +28,13 @@ export class SequenceStore {
     this.#storage = storage
   }
 
-  async sequence(whose: Whose, key: Uint8Array): Promise<bigint | undefined> {
-    return (await this.#page(whose, key)).get(toBase64url(key))?.sequence
+  async sequence(origin: SequenceOrigin, key: Uint8Array): Promise<bigint | undefined> {
+    return (await this.#page(origin, key)).get(toBase64url(key))?.sequence
   }
 
   /** Resolves when the number is stored. A number below the known one changes nothing. */
-  async note(whose: Whose, key: Uint8Array, sequence: bigint): Promise<void> {
-    const page = await this.#page(whose, key)
+  async note(origin: SequenceOrigin, key: Uint8Array, sequence: bigint): Promise<void> {
+    const page = await this.#page(origin, key)
     const name = toBase64url(key)
     const known = page.get(name)
     page.delete(name)
@@ -47,7 +47,7 @@ export class SequenceStore {
       page.delete(oldest)
     }
     if (known !== undefined && known.sequence >= sequence) return
-    this.#saving = this.#saving.catch(() => {}).then(() => this.#save(placeOf(whose, key), page))
+    this.#saving = this.#saving.catch(() => {}).then(() => this.#save(storageKey(origin, key), page))
     await this.#saving
   }
 
@@ -66,8 +66,8 @@ export class SequenceStore {
     return newest
   }
 
-  #page(whose: Whose, key: Uint8Array): Promise<Page> {
-    const place = placeOf(whose, key)
+  #page(origin: SequenceOrigin, key: Uint8Array): Promise<Page> {
+    const place = storageKey(origin, key)
     const page = this.#pages.get(place) ?? this.#read(place)
     this.#pages.set(place, page)
     page.catch(() => this.#pages.delete(place))
@@ -110,8 +110,8 @@ export class SequenceStore {
   }
 }
 
-function placeOf(whose: Whose, key: Uint8Array): string {
-  return `${whose}/${(key[0] as number) >> 4}`
+function storageKey(origin: SequenceOrigin, key: Uint8Array): string {
+  return `${origin}/${(key[0] as number) >> 4}`
 }
 
 function endOf({ createdMs, ttlSeconds }: SignedRecord): number {

@@ -7,15 +7,15 @@ import { UnixFS } from 'ipfs-unixfs'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { BLOCK_CHUNK_BYTES, NODE_LINKS, NODE_LINKS_MAX } from '../../protocol/dht/content-limits.ts'
-import { type Address, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.ts'
+import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.ts'
 
 export interface Block {
-  readonly address: Address
+  readonly address: ContentAddress
   readonly bytes: Uint8Array
 }
 
-export interface Tree {
-  readonly root: Address
+export interface FileTree {
+  readonly root: ContentAddress
   /** Children before their parents. */
   readonly blocks: readonly Block[]
 }
@@ -26,10 +26,10 @@ export async function buildTree(
   bytes: Uint8Array,
   progressed: (bytes: number) => void,
   signal: AbortSignal,
-): Promise<Tree> {
+): Promise<FileTree> {
   const blocks: Block[] = []
   const block = async (codec: number, content: Uint8Array): Promise<Branch> => {
-    const address = tryAddress(sha256Cid(codec, await hash.sha256(content))) as Address
+    const address = tryAddress(sha256Cid(codec, await hash.sha256(content))) as ContentAddress
     blocks.push({ address, bytes: content })
     return { address, contentBytes: content.length, treeBytes: content.length }
   }
@@ -56,7 +56,7 @@ export async function buildTree(
 }
 
 interface Branch {
-  readonly address: Address
+  readonly address: ContentAddress
   readonly contentBytes: number
   /** Includes all nodes. */
   readonly treeBytes: number
@@ -73,7 +73,7 @@ function sum(numbers: readonly number[]): number {
 }
 
 export interface Child {
-  readonly address: Address
+  readonly address: ContentAddress
   readonly bytes: number
 }
 

@@ -1,7 +1,7 @@
 // Mail as a feature: delivers messages to peers that are away.
 
 import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-hosts.ts'
+import { hostOf } from '../core/features/feature-registry.ts'
 import type { MailStatus } from './mail.ts'
 
 export type { MailStatus }

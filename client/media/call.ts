@@ -1,4 +1,4 @@
-// Sound and pictures between two tabs. They have a connection of their own, which the two negotiate by messages over their link. The link is
+// Audio and video between two tabs. They have a connection of their own, which the two negotiate by messages over their link. The link is
 // encrypted, so no third party can join.
 //
 // Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
@@ -12,7 +12,7 @@ import { withCurrentRole } from '../core/webrtc/dtls-role.ts'
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
 const PICTURE_BITS_PER_SECOND = 3_000_000
 /** Less is no picture. */
-const PICTURE_BITS_LEAST = 150_000
+const PICTURE_BITS_MIN = 150_000
 /** A call without a path for this long counts as blocked. A browser that has no candidates never reports a failure. */
 const CONNECT_MS_MAX = 10_000
 
@@ -226,7 +226,7 @@ async function fitPicture(sender: RTCRtpSender, receivers: number): Promise<void
   const parameters = sender.getParameters()
   const [encoding] = parameters.encodings
   if (encoding === undefined) return // Firefox has none before the first offer.
-  encoding.maxBitrate = Math.max(PICTURE_BITS_LEAST, PICTURE_BITS_PER_SECOND / receivers)
+  encoding.maxBitrate = Math.max(PICTURE_BITS_MIN, PICTURE_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
   await sender.setParameters(parameters).catch(() => {}) // Another offer is under way. The next change sets them.
 }

@@ -1,7 +1,7 @@
-// Calls as a feature: the sound and pictures that applications share in rooms.
+// Calls as a feature: the audio and video that applications share in rooms.
 
 import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-hosts.ts'
+import { hostOf } from '../core/features/feature-registry.ts'
 import type { CallStatus } from './call.ts'
 import type { Calls } from './calls.ts'
 

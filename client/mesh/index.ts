@@ -1,7 +1,7 @@
 // Adds the mesh to the DHT: peers answer each other's requests. Its code loads when the application first uses the DHT.
 
 import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-hosts.ts'
+import { hostOf } from '../core/features/feature-registry.ts'
 import { extendDht } from '../dht/index.ts'
 import type { MeshStatus } from './mesh.ts'
 

@@ -2,17 +2,17 @@
 
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { verifyProvidedKey } from '../../protocol/dht/crypto/provider-list.ts'
-import { type Checking, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { type VerifyingSuite, verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { encodeProvidedKey, readProvidedKey } from '../../protocol/dht/records/provider-list.ts'
 import type { Key, ProvidedHead, ProvidedKey, StoredRecord, Verified } from '../../protocol/dht/types.ts'
-import type { Checked, Given } from '../../protocol/mesh/types.ts'
+import type { Checked, PublicationKind } from '../../protocol/mesh/types.ts'
 
 const NO_DIGEST = new Uint8Array()
 
 /** Returns undefined if the bytes are invalid, or belong to another key. */
 export async function checked(
-  suite: Checking,
-  given: Given,
+  suite: VerifyingSuite,
+  given: PublicationKind,
   key: Key,
   bytes: Uint8Array,
   nowMs: number,

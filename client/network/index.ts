@@ -6,7 +6,7 @@ import { encodeReport, pairRank, type ReportedLink } from '../../protocol/networ
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS, REPORT_SPREAD } from '../../protocol/network/limits.ts'
 import type { Waypost } from '../core/api/types.ts'
 import type { FeatureHost, RoomLink } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-hosts.ts'
+import { hostOf } from '../core/features/feature-registry.ts'
 import type { PeerId } from '../core/types.ts'
 
 /**

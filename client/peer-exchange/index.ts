@@ -3,7 +3,7 @@
 
 import { LOAD_AFTER_MS } from '../../protocol/peer-exchange/limits.ts'
 import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-hosts.ts'
+import { hostOf } from '../core/features/feature-registry.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
 import type { PeerExchange } from './peer-exchange.ts'
 

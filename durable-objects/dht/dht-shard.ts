@@ -12,7 +12,7 @@ import {
   ShardMonitor,
   type ShardSummary,
 } from '../../protocol/dht/shard/monitor.ts'
-import type { Lookup, ParentAnswer, ShardEffect, ShardInput } from '../../protocol/dht/shard/types.ts'
+import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup } from '../../protocol/dht/shard/types.ts'
 import { type ShardPlace, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Admissions } from '../core/admissions.ts'
@@ -22,7 +22,7 @@ import { SqliteShardStore } from './sqlite-store.ts'
 
 /** The methods of another shard that are called here. */
 interface Relative {
-  lookUp(lookups: readonly Lookup[]): Promise<ParentAnswer | undefined>
+  lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined>
   childSplit(prefixes: readonly string[]): Promise<void>
 }
 
@@ -69,7 +69,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /** Gives a child shard its records from before the split. Undefined: try again later. */
-  lookUp(lookups: readonly Lookup[]): Promise<ParentAnswer | undefined> {
+  lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
     return new Promise((resolve) => this.#receive({ kind: 'childAsked', child: resolve, lookups }))
   }
 
@@ -150,7 +150,7 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  async #askParent(token: number, parent: string, lookups: readonly Lookup[]): Promise<void> {
+  async #askParent(token: number, parent: string, lookups: readonly ShardLookup[]): Promise<void> {
     // Tries twice with a new stub, because the parent may just have moved.
     const answer = await this.#lookUpAt(parent, lookups).catch(() =>
       this.#lookUpAt(parent, lookups).catch(() => undefined),
@@ -158,7 +158,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#receive({ kind: 'parentAnswered', token, answer })
   }
 
-  async #lookUpAt(parent: string, lookups: readonly Lookup[]): Promise<ParentAnswer | undefined> {
+  async #lookUpAt(parent: string, lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
     return await this.#relative(parent).lookUp(lookups)
   }
 

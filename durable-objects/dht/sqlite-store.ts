@@ -3,16 +3,16 @@
 import { bytesOfProvider, bytesOfRecord } from '../../protocol/dht/shard/quota.ts'
 import type {
   HeadRow,
-  Looked,
+  LookupKind,
   ProviderRow,
   RecordRow,
   ShardState,
   ShardStore,
+  ShardUsage,
   Slot,
   Split,
   SweepCursor,
   Swept,
-  Usage,
 } from '../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../protocol/dht/shard/types.ts'
 import type { Key } from '../../protocol/dht/types.ts'
@@ -21,7 +21,7 @@ import { prepareStatements, type Statements } from './statements.ts'
 
 const THE_ONE = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
-const NO_USAGE: Usage = { records: 0, bytes: 0 }
+const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 const NO_BYTES = new Uint8Array()
 /** After every row. */
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
@@ -61,7 +61,7 @@ export class SqliteShardStore implements ShardStore {
     return row && { ...row, slot, sequence: wordOf(row.sequence) }
   }
 
-  live(key: Key, of: Looked, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
+  live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     return this.#statements?.looks[of].all({ key }).find(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
@@ -114,11 +114,11 @@ export class SqliteShardStore implements ShardStore {
 
   // ---- the rest ---------------------------------------------------------------------------------------------
 
-  usage(owner: Uint8Array): Usage {
+  usage(owner: Uint8Array): ShardUsage {
     return this.#statements?.usage.get({ owner }) ?? NO_USAGE
   }
 
-  setUsage(owner: Uint8Array, usage: Usage): void {
+  setUsage(owner: Uint8Array, usage: ShardUsage): void {
     if (usage.records === 0 && usage.bytes === 0) this.#statements?.removeUsage.run({ owner })
     else this.#made.setUsage.run({ owner, ...usage })
   }

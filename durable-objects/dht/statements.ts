@@ -18,7 +18,7 @@ import {
   sum,
 } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
-import { type Looked, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
+import { type LookupKind, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
 import { heads, providers, records, splits, states, usages } from './schema.ts'
 
 const { placeholder } = sql
@@ -69,7 +69,7 @@ function recordStatements(db: Database) {
       .limit(placeholder('limit'))
       .prepare()
   // Slots are constants in the statement. The caller skips expired rows, because SQLite would plan the statement again for each bound time.
-  const look = (of: Looked) => {
+  const look = (of: LookupKind) => {
     const places = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
     return db
       .select({ bytes: records.bytes, expiresAtMs })

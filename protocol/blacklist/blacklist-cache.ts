@@ -6,15 +6,15 @@ import { LISTED_FRESH_MS, LISTED_KEPT_MS, LISTED_LISTS_MAX, LISTED_STALE_MS } fr
 import type { ListedPeers } from './types.ts'
 
 /** `unknown`: the cache has no list that is younger than `LISTED_KEPT_MS`. */
-export type Verdict =
+export type BlacklistVerdict =
   | { readonly kind: 'clear' }
   | { readonly kind: 'listed'; readonly untilMs: number | null }
   | { readonly kind: 'unknown' }
 
-export const CLEAR: Verdict = { kind: 'clear' }
+export const CLEAR: BlacklistVerdict = { kind: 'clear' }
 
 /** When to fetch the list again: not now, in the background (`meanwhile`), or before the verdict (`first`). */
-export type Asking = 'no' | 'meanwhile' | 'first'
+export type RefreshMode = 'no' | 'meanwhile' | 'first'
 
 interface Known {
   readonly version: string
@@ -29,7 +29,7 @@ export class BlacklistCache {
   readonly #lists = new Map<string, Known>()
 
   /** Returns `meanwhile` to one caller, which must fetch the list. Others get `no` for the next `LISTED_FRESH_MS`. */
-  asking(registry: string, nowMs: number): Asking {
+  asking(registry: string, nowMs: number): RefreshMode {
     const known = this.#lists.get(registry)
     if (known === undefined || nowMs - known.atMs >= LISTED_STALE_MS) return 'first'
     if (nowMs - known.atMs < LISTED_FRESH_MS || nowMs < known.askedUntilMs) return 'no'
@@ -52,7 +52,7 @@ export class BlacklistCache {
     } else if (before !== undefined) this.#lists.set(registry, { ...before, ...heard })
   }
 
-  verdict(registry: string, peer: Uint8Array, nowMs: number): Verdict {
+  verdict(registry: string, peer: Uint8Array, nowMs: number): BlacklistVerdict {
     const known = this.#lists.get(registry)
     if (known === undefined || nowMs - known.atMs >= LISTED_KEPT_MS) return { kind: 'unknown' }
     if (known.untilMs.size === 0) return CLEAR

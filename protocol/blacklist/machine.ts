@@ -14,7 +14,7 @@ import {
   OFFENCE_LISTED_AT,
   OFFENDERS_KNOWN_MAX,
 } from './limits.ts'
-import { addCounts, gravest, type OffenceCounts, weightOf } from './offences.ts'
+import { addOffenceCounts, gravest, type OffenceCounts, weightOf } from './offences.ts'
 import type { AdminTerms, BlacklistEffect, BlacklistInput, Listing, Offender } from './types.ts'
 
 export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect> {
@@ -51,7 +51,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   #offended(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
     const before = this.#known.get(id) ?? unknown(id, nowMs)
-    const offences = addCounts(before.offences, counts)
+    const offences = addOffenceCounts(before.offences, counts)
     const weight = forgiven(before, nowMs) + weightOf(counts)
     const noted = { ...before, offences, weight, weighedAtMs: nowMs }
     if (weight < OFFENCE_LISTED_AT || inForce(before, nowMs) !== undefined)

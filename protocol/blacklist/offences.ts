@@ -39,7 +39,7 @@ export function gravest(counts: OffenceCounts): Offence {
   return OFFENCES.reduce((worst, offence) => (weight(offence) > weight(worst) ? offence : worst))
 }
 
-export function addCounts(a: OffenceCounts, b: OffenceCounts): OffenceCounts {
+export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCounts {
   const sum = { ...a } as Partial<Record<Offence, number>>
   for (const offence of OFFENCES)
     if (b[offence] !== undefined) sum[offence] = (sum[offence] ?? 0) + b[offence]
@@ -53,7 +53,7 @@ export class OffenceCounter {
   /** Returns a report if one is due. */
   count(peer: Uint8Array, offence: Offence): OffenceReport | undefined {
     const id = peerIdText(peer)
-    const counts = addCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
+    const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
     this.#peers.delete(id)
     if (weightOf(counts) >= OFFENCE_REPORTED_AT) return { peer, counts }
     this.#peers.set(id, counts)

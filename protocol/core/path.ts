@@ -1,3 +1,3 @@
-// The ways bytes travel for a link, as one word for each kind.
+// Names of the kinds of path that a link can use.
 
 export type PathName = 'webrtc' | 'relay'

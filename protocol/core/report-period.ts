@@ -8,7 +8,7 @@ import { integer } from './settings/setting-types.ts'
  */
 export const REPORT_EVERY_MS = 60_000
 /** Shorter periods than this are raised to it. */
-export const REPORT_EVERY_LEAST_MS = 200
+export const REPORT_EVERY_MIN_MS = 200
 /** A room or shard that has just woken waits this long, because it may have reported just before it fell asleep. */
 export const REPORT_AFTER_WAKING_MS = 10_000
 
@@ -24,5 +24,5 @@ export interface ReportSettings {
 /** Throws RangeError if the setting is invalid. */
 export function reportEveryMs({ REPORT_EVERY_MS: given }: ReportSettings): number {
   const everyMs = REPORT_SETTING.read('REPORT_EVERY_MS', given)
-  return everyMs === 0 ? 0 : Math.max(REPORT_EVERY_LEAST_MS, everyMs)
+  return everyMs === 0 ? 0 : Math.max(REPORT_EVERY_MIN_MS, everyMs)
 }

@@ -1,3 +1,3 @@
-// The version of this software; package.json says the same, and a test holds them together.
+// The version of this software. A test checks that it equals the one in package.json.
 
 export const VERSION = '0.1.0'

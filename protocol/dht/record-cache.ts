@@ -5,7 +5,7 @@ import { VALUE_TAG } from './records/value.ts'
 import { keyText } from './shard-name.ts'
 import type { DhtAnswer, Key } from './types.ts'
 
-export type FoundRecord = Extract<DhtAnswer, { kind: 'record' }>
+export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
 
 /** Returns the cache key of a request. It contains `of`, because a value and a name may have the same DHT key. */
 export function nameOfGet(
@@ -23,7 +23,7 @@ export function namesOfGets(network: string, key: Key): readonly string[] {
 const LOOKED = [undefined, 'signed', 'value'] as const
 
 interface Entry {
-  readonly record: FoundRecord
+  readonly record: CacheableRecord
   readonly freshUntilMs: number
 }
 
@@ -42,7 +42,7 @@ export class RecordCache {
   }
 
   /** `name`: the result of `nameOfGet()`. */
-  get(name: string, nowMs: number): FoundRecord | undefined {
+  get(name: string, nowMs: number): CacheableRecord | undefined {
     const entry = this.#entries.get(name)
     if (entry === undefined) return undefined
     if (nowMs >= entry.freshUntilMs) {
@@ -58,7 +58,7 @@ export class RecordCache {
     return entry.record
   }
 
-  keep(name: string, record: FoundRecord, nowMs: number): void {
+  keep(name: string, record: CacheableRecord, nowMs: number): void {
     this.#drop(name)
     const isValue = record.bytes[0] === VALUE_TAG
     const freshUntilMs = isValue ? record.expiresAtMs : Math.min(record.expiresAtMs, nowMs + this.#freshMs)

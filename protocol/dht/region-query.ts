@@ -7,7 +7,7 @@ import type { ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 
 /** Writes to copy to another region. */
-export interface Behind {
+export interface PendingCopies {
   readonly site: number
   readonly requests: readonly ShardRequest[]
 }
@@ -65,7 +65,7 @@ export class RegionQuery {
   }
 
   /** Returns the writes to copy to other regions. Call it after `answers()` has returned answers. */
-  behind(): readonly Behind[] {
+  behind(): readonly PendingCopies[] {
     return [...this.#leaves.keys()]
       .map((site) => ({
         site,

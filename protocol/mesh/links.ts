@@ -5,10 +5,10 @@ import type { NodeId } from './distance.ts'
 import { MESH_NEAREST_WANTED, MESH_REFRESH_MS } from './limits.ts'
 import { encodeMesh } from './messages.ts'
 import { type Newcomer, Pings } from './pings.ts'
-import { type Entry, RoutingTable } from './routing-table.ts'
+import { type RoutingEntry, RoutingTable } from './routing-table.ts'
 import type { MeshEffect, Neighbour } from './types.ts'
 
-export class Links {
+export class MeshLinks {
   readonly neighbours: RoutingTable
   readonly #random: Random
   readonly #do: (effect: MeshEffect) => void
@@ -40,7 +40,7 @@ export class Links {
     if (this.neighbours.get(neighbour) !== undefined) this.#removes(neighbour, pings, nowMs)
   }
 
-  pong(entry: Entry, token: number, nowMs: number): boolean {
+  pong(entry: RoutingEntry, token: number, nowMs: number): boolean {
     const ping = this.#pings.take(token, entry.neighbour)
     if (ping === undefined) return false
     const roundTripMs = nowMs - ping.sentAtMs
@@ -50,7 +50,7 @@ export class Links {
   }
 
   /** The neighbour left a request unanswered. The ping shows whether it is offline, or only the nodes behind it. */
-  lapsed(entry: Entry, nowMs: number): void {
+  lapsed(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.faulted(entry)
     this.#pingsEntry(entry, undefined, nowMs)
   }
@@ -91,7 +91,7 @@ export class Links {
     this.#plansRefresh(nowMs)
   }
 
-  #pingsEntry(entry: Entry, newcomer: Newcomer | undefined, nowMs: number): void {
+  #pingsEntry(entry: RoutingEntry, newcomer: Newcomer | undefined, nowMs: number): void {
     if (newcomer === undefined && this.#pings.isPinged(entry)) return
     let token = randomU32(this.#random)
     while (!this.#pings.isFree(token)) token = (token + 1) >>> 0

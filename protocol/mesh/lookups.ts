@@ -25,11 +25,11 @@ import {
 import { Lookup } from './lookup.ts'
 import type { AskKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
-import { Republisher } from './republisher.ts'
+import { MeshRepublisher } from './republisher.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
 import { givenOf, isPut, oneMore, type RequestRouter } from './router.ts'
-import type { Entry } from './routing-table.ts'
-import type { Checked, Given, MeshConfig } from './types.ts'
+import type { RoutingEntry } from './routing-table.ts'
+import type { Checked, MeshConfig, PublicationKind } from './types.ts'
 
 /** The result of one path. It may contain several items to verify, but counts once. */
 interface Brought {
@@ -44,8 +44,8 @@ export class Lookups {
   readonly #ground: NodeState
   readonly #carrier: RequestRouter
   readonly #config: Pick<MeshConfig, 'paths' | 'pathsMax'>
-  readonly #patience = new Patience()
-  readonly #published = new Republisher()
+  readonly #patience = new PathTimeout()
+  readonly #published = new MeshRepublisher()
   /** Lookups with their active paths. */
   readonly #lookups = new Map<Lookup, Set<OwnPath>>()
   /** How many of the lookups republish a record. The host gets no effects of these. */
@@ -75,14 +75,14 @@ export class Lookups {
     if (here.length > 0) lookup.agrees(0, nowMs, this.#patienceMs)
   }
 
-  put(host: number | undefined, given: Given, key: Key, item: Checked): void {
+  put(host: number | undefined, given: PublicationKind, key: Key, item: Checked): void {
     const lookup = this.#begin(host, PUTS[given], key, item.bytes, MESH_STORE_DETOURS)
     const { held, links, nowMs } = this.#ground
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
     if (isNear && held.put(given, key, item, nowMs)) lookup.keeps(1)
   }
 
-  publish(given: Given, key: Key, item: Checked): void {
+  publish(given: PublicationKind, key: Key, item: Checked): void {
     this.#published.add({ given, key: key.slice(), item }, this.#ground.nowMs)
   }
 
@@ -213,7 +213,7 @@ export class Lookups {
     return number
   }
 
-  #pathAnswered(lookup: Lookup, from: Entry, answer: PathAnswer): void {
+  #pathAnswered(lookup: Lookup, from: RoutingEntry, answer: PathAnswer): void {
     const { kind, key } = lookup.plan
     const hops = oneMore(answer.hops)
     lookup.pathEnds(hops)
@@ -234,7 +234,7 @@ export class Lookups {
     }
   }
 
-  #found(lookup: Lookup, from: Entry, brought: Brought, item: Checked | undefined): void {
+  #found(lookup: Lookup, from: RoutingEntry, brought: Brought, item: Checked | undefined): void {
     if (!this.#lookups.has(lookup)) return
     lookup.verified()
     if (item === undefined) return this.#ground.lie(from, 'unverified')
@@ -267,7 +267,7 @@ export class Lookups {
 const UNKNOWN_ROUND_TRIP_MS = 200
 
 /** How long a path may be silent before another one starts: the mean time plus four times its deviation, as in TCP. */
-export class Patience {
+export class PathTimeout {
   #meanMs: number | undefined
   #spreadMs = 0
 

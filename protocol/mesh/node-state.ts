@@ -3,18 +3,18 @@
 import type { Random } from '../core/machine-interface.ts'
 import type { Key } from '../dht/types.ts'
 import type { NodeId } from './distance.ts'
-import { Links } from './links.ts'
+import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
-import type { Entry } from './routing-table.ts'
-import type { Checked, Given, MeshDrop, MeshEffect, Neighbour } from './types.ts'
+import type { RoutingEntry } from './routing-table.ts'
+import type { Checked, MeshDrop, MeshEffect, Neighbour, PublicationKind } from './types.ts'
 
 type Verified = (item: Checked | undefined) => void
 
 export class NodeState {
   readonly self: NodeId
   readonly random: Random
-  readonly links: Links
+  readonly links: MeshLinks
   readonly held: RecordStore
   nowMs = 0
   #effects: MeshEffect[] = []
@@ -24,7 +24,7 @@ export class NodeState {
   constructor(self: NodeId, random: Random) {
     this.self = self
     this.random = random
-    this.links = new Links(self, random, (effect) => this.do(effect))
+    this.links = new MeshLinks(self, random, (effect) => this.do(effect))
     this.held = new RecordStore(self, random)
   }
 
@@ -43,7 +43,7 @@ export class NodeState {
   }
 
   /** Does nothing if the neighbour is no longer linked. */
-  send({ neighbour }: Entry, message: MeshMessage): void {
+  send({ neighbour }: RoutingEntry, message: MeshMessage): void {
     if (this.links.neighbours.get(neighbour) === undefined) return
     this.do({ kind: 'send', neighbour, bytes: encodeMesh(message) })
   }
@@ -53,12 +53,12 @@ export class NodeState {
   }
 
   /** Drops a message that an honest node does not send, and counts a fault of the neighbour. */
-  lie(entry: Entry, reason: MeshDrop): void {
+  lie(entry: RoutingEntry, reason: MeshDrop): void {
     this.links.neighbours.faulted(entry)
     this.drop(reason, entry.neighbour)
   }
 
-  verify(given: Given, key: Key, bytes: Uint8Array, then: Verified): void {
+  verify(given: PublicationKind, key: Key, bytes: Uint8Array, then: Verified): void {
     const task = this.#nextTask++
     this.#tasks.set(task, then)
     this.do({ kind: 'verify', task, given, key, bytes })

@@ -3,7 +3,7 @@
 
 import type { NodeId } from './distance.ts'
 import { MESH_PONG_MS } from './limits.ts'
-import type { Entry } from './routing-table.ts'
+import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
 export interface Newcomer {
@@ -13,7 +13,7 @@ export interface Newcomer {
 }
 
 interface Ping {
-  readonly entry: Entry
+  readonly entry: RoutingEntry
   readonly sentAtMs: number
   readonly newcomer: Newcomer | undefined
 }
@@ -27,7 +27,7 @@ export class Pings {
     return undefined
   }
 
-  isPinged(entry: Entry): boolean {
+  isPinged(entry: RoutingEntry): boolean {
     return [...this.#pings.values()].some((ping) => ping.entry === entry)
   }
 
@@ -35,7 +35,7 @@ export class Pings {
     return !this.#pings.has(token)
   }
 
-  wait(token: number, entry: Entry, newcomer: Newcomer | undefined, nowMs: number): void {
+  wait(token: number, entry: RoutingEntry, newcomer: Newcomer | undefined, nowMs: number): void {
     this.#pings.set(token, { entry, sentAtMs: nowMs, newcomer })
   }
 

@@ -9,7 +9,7 @@ import { compareDistance } from '../dht/shard-name.ts'
 import type { Key } from '../dht/types.ts'
 import type { NodeId } from './distance.ts'
 import { MESH_HELD_BYTES_MAX, MESH_HELD_RECORDS_MAX, MESH_PROVIDERS_MAX } from './limits.ts'
-import type { Checked, Given } from './types.ts'
+import type { Checked, PublicationKind } from './types.ts'
 
 interface Slot {
   readonly key: Key
@@ -38,7 +38,7 @@ export class RecordStore {
   }
 
   /** Copies the bytes. Returns false if a newer item is stored, if this one has expired, or if the store is full of nearer keys. */
-  put(given: Given, key: Key, item: Checked, nowMs: number): boolean {
+  put(given: PublicationKind, key: Key, item: Checked, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false
     const name = toBase64url(key)
     const slot = this.#slots.get(name) ?? { key: key.slice(), record: undefined, providers: new Map() }

@@ -4,18 +4,18 @@
 import { toBase64url } from '../core/wire/base64url.ts'
 import type { Key } from '../dht/types.ts'
 import { MESH_PUBLISHED_MAX, MESH_REPUBLISH_MS } from './limits.ts'
-import type { Checked, Given } from './types.ts'
+import type { Checked, PublicationKind } from './types.ts'
 
-export interface Publication {
-  readonly given: Given
+export interface MeshPublication {
+  readonly given: PublicationKind
   readonly key: Key
   readonly item: Checked
 }
 
 const POSTPONED_MS = 1_000
 
-export class Republisher {
-  readonly #publications = new Map<string, Publication & { dueAtMs: number }>()
+export class MeshRepublisher {
+  readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
 
   get wakeAtMs(): number | undefined {
     let first: number | undefined
@@ -26,7 +26,7 @@ export class Republisher {
   }
 
   /** The record is due at once. */
-  add(publication: Publication, nowMs: number): void {
+  add(publication: MeshPublication, nowMs: number): void {
     const name = toBase64url(publication.key)
     if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
@@ -44,7 +44,7 @@ export class Republisher {
   }
 
   /** Returns a record that is due, and schedules it again. `chance` varies the time, so that records do not stay due together. */
-  takeDue(nowMs: number, chance: number): Publication | undefined {
+  takeDue(nowMs: number, chance: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {
       if (publication.item.expiresAtMs <= nowMs) this.#publications.delete(name)
       else if (publication.dueAtMs <= nowMs) {

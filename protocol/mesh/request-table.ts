@@ -3,7 +3,7 @@
 
 import { MESH_CARRIED_MAX, MESH_CARRIED_OF_NEIGHBOUR_MAX } from './limits.ts'
 import type { Answer, Ask } from './messages.ts'
-import type { Entry } from './routing-table.ts'
+import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
 export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
@@ -12,15 +12,15 @@ export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
 export interface OwnPath {
   /** Neighbours at which paths of this lookup began. */
   readonly used: Set<Neighbour>
-  answered(answer: PathAnswer, from: Entry): void
+  answered(answer: PathAnswer, from: RoutingEntry): void
   /** The path ended without an answer. Called at once if no neighbour was left to begin at. */
   ended(): void
 }
 
-export interface Carry {
+export interface ForwardedRequest {
   /** The request as it was received. The router creates the same for our own paths. */
   readonly ask: Ask
-  readonly for: { readonly entry: Entry; readonly token: number } | OwnPath
+  readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
   readonly deadlineMs: number
   /** Neighbours that the request was sent to. */
   readonly tried: Neighbour[]
@@ -37,17 +37,17 @@ export interface Carry {
 
 /** A request that was sent to one neighbour. */
 interface Sent {
-  readonly carry: Carry
-  readonly to: Entry
+  readonly carry: ForwardedRequest
+  readonly to: RoutingEntry
   /** When to try another neighbour as well. Undefined if that has happened, or is not allowed. */
   moreAtMs: number | undefined
 }
 
 /** `more`: the neighbour is silent, so another one is tried as well. `over`: the deadline has passed. */
-export interface Due {
+export interface RequestTimer {
   readonly kind: 'more' | 'over'
-  readonly carry: Carry
-  readonly to: Entry
+  readonly carry: ForwardedRequest
+  readonly to: RoutingEntry
 }
 
 /** Ended requests whose tokens are remembered. A late answer to them is not a fault. */
@@ -63,7 +63,7 @@ export class RequestTable {
     return this.#dueAtMs
   }
 
-  mayCarry(entry: Entry): boolean {
+  mayCarry(entry: RoutingEntry): boolean {
     return this.#sent.size < MESH_CARRIED_MAX && entry.carried < MESH_CARRIED_OF_NEIGHBOUR_MAX
   }
 
@@ -71,7 +71,7 @@ export class RequestTable {
     return !this.#sent.has(token) && !this.#late.has(token)
   }
 
-  wait(token: number, carry: Carry, to: Entry, moreAtMs: number | undefined): void {
+  wait(token: number, carry: ForwardedRequest, to: RoutingEntry, moreAtMs: number | undefined): void {
     const sent = { carry, to, moreAtMs }
     this.#sent.set(token, sent)
     if ('entry' in carry.for && carry.flying === 0) carry.for.entry.carried++
@@ -80,7 +80,7 @@ export class RequestTable {
   }
 
   /** Returns the request that this neighbour answers, or `late` if it has ended. Undefined if the neighbour did not get such a request. */
-  take(token: number, neighbour: Neighbour): Carry | 'late' | undefined {
+  take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | undefined {
     const sent = this.#sent.get(token)
     if (sent?.to.neighbour === neighbour) {
       this.#ends(token, sent)
@@ -92,7 +92,7 @@ export class RequestTable {
   }
 
   /** Ends requests whose answers are no longer needed. */
-  forget(isMeant: (carry: Carry) => boolean): void {
+  forget(isMeant: (carry: ForwardedRequest) => boolean): void {
     for (const [token, sent] of this.#sent) {
       if (!isMeant(sent.carry)) continue
       sent.carry.over = true
@@ -102,8 +102,8 @@ export class RequestTable {
   }
 
   /** Removes and returns the requests that were sent to a disconnected neighbour. */
-  takeSentTo(neighbour: Neighbour): Carry[] {
-    const taken: Carry[] = []
+  takeSentTo(neighbour: Neighbour): ForwardedRequest[] {
+    const taken: ForwardedRequest[] = []
     for (const [token, sent] of this.#sent) {
       if (sent.to.neighbour !== neighbour) continue
       this.#ends(token, sent)
@@ -112,8 +112,8 @@ export class RequestTable {
     return taken
   }
 
-  takeDue(nowMs: number): Due[] {
-    const due: Due[] = []
+  takeDue(nowMs: number): RequestTimer[] {
+    const due: RequestTimer[] = []
     if (this.#dueAtMs === undefined || this.#dueAtMs > nowMs) return due
     this.#dueAtMs = undefined
     for (const [token, sent] of this.#sent) {

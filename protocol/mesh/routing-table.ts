@@ -26,7 +26,7 @@ const BYTES: Rate = { perSecond: MESH_BYTES_PER_SECOND, burst: MESH_BYTES_BURST 
 const FAULTS_MANY = 3
 const FAULTS_MAX = 6
 
-export interface Entry {
+export interface RoutingEntry {
   readonly neighbour: Neighbour
   readonly node: NodeId
   readonly bucket: number
@@ -43,11 +43,13 @@ export interface Entry {
   bytesUntilMs: number
 }
 
-export type Added = { readonly kind: 'added' } | { readonly kind: 'full'; readonly oldest: Entry | undefined }
+export type Added =
+  | { readonly kind: 'added' }
+  | { readonly kind: 'full'; readonly oldest: RoutingEntry | undefined }
 
 export class RoutingTable {
   readonly #self: NodeId
-  readonly #entries = new Map<Neighbour, Entry>()
+  readonly #entries = new Map<Neighbour, RoutingEntry>()
   /** Number of neighbours in each bucket. */
   readonly #inBucket: number[] = []
 
@@ -59,7 +61,7 @@ export class RoutingTable {
     return this.#entries.size
   }
 
-  get(neighbour: Neighbour): Entry | undefined {
+  get(neighbour: Neighbour): RoutingEntry | undefined {
     return this.#entries.get(neighbour)
   }
 
@@ -96,7 +98,7 @@ export class RoutingTable {
   }
 
   /** Charges a message to the neighbour's rate limits. Returns false if it exceeds them. */
-  hears(entry: Entry, bytes: number, nowMs: number): boolean {
+  hears(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
     const messages = take(entry.messagesUntilMs, MESSAGES, 1, nowMs)
     if (!messages.ok) return false
     const size = take(entry.bytesUntilMs, BYTES, bytes, nowMs)
@@ -109,23 +111,23 @@ export class RoutingTable {
   }
 
   /** Charges a request to the neighbour's rate limit. Returns false if it exceeds the limit. */
-  mayAsk(entry: Entry, nowMs: number): boolean {
+  mayAsk(entry: RoutingEntry, nowMs: number): boolean {
     const asks = take(entry.asksUntilMs, ASKS, 1, nowMs)
     if (asks.ok) entry.asksUntilMs = asks.paidUntilMs
     return asks.ok
   }
 
-  faulted(entry: Entry): void {
+  faulted(entry: RoutingEntry): void {
     entry.faults = Math.min(FAULTS_MAX, entry.faults + 1)
   }
 
-  answered(entry: Entry): void {
+  answered(entry: RoutingEntry): void {
     entry.faults = Math.max(0, entry.faults - 1)
   }
 
   /** Returns the neighbour nearest to the key. Returns a silent or faulty one only if there is no other. */
-  next(key: Uint8Array, isExcluded: (entry: Entry) => boolean): Entry | undefined {
-    let best: Entry | undefined
+  next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
+    let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
       if (isExcluded(entry)) continue
       const shunned = isShunned(entry)
@@ -171,6 +173,6 @@ export class RoutingTable {
   }
 }
 
-function isShunned(entry: Entry): boolean {
+function isShunned(entry: RoutingEntry): boolean {
   return entry.silent || entry.faults >= FAULTS_MANY
 }

@@ -34,7 +34,7 @@ export interface Checked {
 }
 
 export type Wanted = 'nodes' | 'value' | 'providers'
-export type Given = 'record' | 'provided'
+export type PublicationKind = 'record' | 'provided'
 
 export type MeshInput =
   /** The host has verified the node id. It must not change the bytes of `node` afterwards. */
@@ -58,13 +58,13 @@ export type MeshInput =
   | {
       readonly kind: 'put'
       readonly lookup: number
-      readonly given: Given
+      readonly given: PublicationKind
       readonly key: Key
       readonly item: Checked
     }
   | { readonly kind: 'cancel'; readonly lookup: number }
   /** Stores the item again and again until `retract`, or until it expires. Causes no `found` or `done`. */
-  | { readonly kind: 'publish'; readonly given: Given; readonly key: Key; readonly item: Checked }
+  | { readonly kind: 'publish'; readonly given: PublicationKind; readonly key: Key; readonly item: Checked }
   | { readonly kind: 'retract'; readonly key: Key }
   | { readonly kind: 'verified'; readonly task: number; readonly item: Checked | undefined }
   | { readonly kind: 'wake' }
@@ -75,7 +75,7 @@ export type MeshEffect =
   | {
       readonly kind: 'verify'
       readonly task: number
-      readonly given: Given
+      readonly given: PublicationKind
       readonly key: Key
       readonly bytes: Uint8Array
     }

@@ -8,7 +8,7 @@ import {
   RTT_P95_HEALTHY_MS,
   SUCCESS_DEGRADED,
   SUCCESS_HEALTHY,
-  SUCCESS_MESSAGES_LEAST,
+  SUCCESS_MESSAGES_MIN,
 } from './limits.ts'
 import { addLinks, type LinkSums, NO_LINKS, type RegistryView } from './room-aggregate.ts'
 import { regionName } from './room-summary.ts'
@@ -105,7 +105,7 @@ export function judge(evidence: Evidence): { readonly status: HealthStatus; read
 /** Returns null if there are too few messages to judge by. */
 export function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
   const sent = delivered + failed
-  return sent < SUCCESS_MESSAGES_LEAST ? null : delivered / sent
+  return sent < SUCCESS_MESSAGES_MIN ? null : delivered / sent
 }
 
 /** Rounds down, so that only complete success reads 100 %. */

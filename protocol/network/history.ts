@@ -3,10 +3,10 @@
 
 import { NO_ROUND_TRIPS, type RoundTrips } from './latency-histogram.ts'
 import {
-  HEALTH_WINDOW_LEAST_MS,
+  HEALTH_WINDOW_MIN_MS,
   HEALTH_WINDOW_PERIODS,
   HISTORY_POINTS_MAX,
-  HISTORY_STEP_LEAST_MS,
+  HISTORY_STEP_MIN_MS,
 } from './limits.ts'
 import { addTraffic, NO_TRAFFIC, scaleTraffic, type TrafficCounts } from './traffic-counts.ts'
 
@@ -27,8 +27,8 @@ export interface HistoryPoint extends Gauges {
   readonly counts: TrafficCounts
 }
 
-export const stepMs = (everyMs: number) => Math.max(HISTORY_STEP_LEAST_MS, Math.round(everyMs / 2))
-export const windowMs = (everyMs: number) => Math.max(HEALTH_WINDOW_LEAST_MS, everyMs * HEALTH_WINDOW_PERIODS)
+export const stepMs = (everyMs: number) => Math.max(HISTORY_STEP_MIN_MS, Math.round(everyMs / 2))
+export const windowMs = (everyMs: number) => Math.max(HEALTH_WINDOW_MIN_MS, everyMs * HEALTH_WINDOW_PERIODS)
 
 export class History {
   readonly #stepMs: number

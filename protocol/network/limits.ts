@@ -50,19 +50,19 @@ export const SKETCH_MAX = 1_024
 /** Points of the history: an hour, at two points a minute. */
 export const HISTORY_POINTS_MAX = 120
 /** Points lie half a period apart, but no closer than this. */
-export const HISTORY_STEP_LEAST_MS = 5_000
+export const HISTORY_STEP_MIN_MS = 5_000
 /** How often a registry writes its history to disk, as one row. A restart loses no more than this. */
 export const HISTORY_KEPT_EVERY_MS = 600_000
 
-/** Health is judged by the last five periods, and by at least `HEALTH_WINDOW_LEAST_MS`. */
+/** Health is judged by the last five periods, and by at least `HEALTH_WINDOW_MIN_MS`. */
 export const HEALTH_WINDOW_PERIODS = 5
-export const HEALTH_WINDOW_LEAST_MS = 30_000
+export const HEALTH_WINDOW_MIN_MS = 30_000
 
 /** The shares of delivered messages from which a network is healthy, and degraded. */
 export const SUCCESS_HEALTHY = 0.95
 export const SUCCESS_DEGRADED = 0.8
 /** With fewer messages than this, the share of delivered ones is not judged. */
-export const SUCCESS_MESSAGES_LEAST = 20
+export const SUCCESS_MESSAGES_MIN = 20
 /** The highest median round trip of a healthy network: across a continent, or over one relay. */
 export const RTT_MEDIAN_HEALTHY_MS = 300
 /** The highest 95th percentile of a healthy network. One link in twenty may be slower. */
@@ -82,7 +82,7 @@ export const REGISTRY_VIEW_MS = 1_000
 /** How often registries are asked while a client watches. With a short reporting period: twelve times in a period. */
 export const WATCH_EVERY_MS = 5_000
 /** Registries are never asked more often than this. */
-export const WATCH_EVERY_LEAST_MS = 1_000
+export const WATCH_EVERY_MIN_MS = 1_000
 /** How often a registry without rooms is asked, or four times in a short period. Most of a small network's sixteen registries have none. */
 export const WATCH_QUIET_MS = 15_000
 /** Networks whose data an isolate caches for all their watchers. Above it, the least recently used one is dropped. */

@@ -36,7 +36,7 @@ export class RoomMonitor {
   dueAtMs: number
   readonly #everyMs: number
   /** True if the registry may know this room. A room that has just woken cannot tell, so it assumes that. */
-  #told = true
+  #hasReported = true
   readonly #heard = new Map<number, Heard>()
   #fromMs: number
   #messages = 0
@@ -55,7 +55,7 @@ export class RoomMonitor {
 
   /** Called when the first member joins. The registry does not know the room yet. */
   began(): void {
-    this.#told = false
+    this.#hasReported = false
   }
 
   carried(bytes: number): void {
@@ -95,7 +95,7 @@ export class RoomMonitor {
 
   /** Returns true if a summary must be sent now: it is due, or the last member left a room that the registry may know. */
   tells(members: number, nowMs: number): boolean {
-    return members === 0 ? this.#told && this.#everyMs > 0 : nowMs >= this.dueAtMs
+    return members === 0 ? this.#hasReported && this.#everyMs > 0 : nowMs >= this.dueAtMs
   }
 
   /** Returns the summary for the registry, and resets the counts. */
@@ -127,7 +127,7 @@ export class RoomMonitor {
       },
     }
     this.#begin(nowMs)
-    this.#told = count > 0
+    this.#hasReported = count > 0
     return summary
   }
 

@@ -1,14 +1,14 @@
-// Stores the newest announcement of each peer. It counts against the first peer that told of it. So a teller that
+// Stores the newest announcement of each peer. It counts against the first peer that named it. So a referrer that
 // names a thousand peers replaces only its own entries.
 
 import type { Random } from '../core/machine-interface.ts'
 import { compareVersions } from '../dht/records/precedence.ts'
-import { INTRODUCTION_LEAST_MS, INTRODUCTIONS_KEPT_MAX, INTRODUCTIONS_OF_TELLER_MAX } from './limits.ts'
+import { INTRODUCTION_MIN_MS, INTRODUCTIONS_KEPT_MAX, INTRODUCTIONS_OF_REFERRER_MAX } from './limits.ts'
 import type { Introduced } from './types.ts'
 
 interface Kept {
   readonly introduced: Introduced
-  readonly teller: string
+  readonly referrer: string
 }
 
 export class PeerTable {
@@ -23,24 +23,24 @@ export class PeerTable {
     return this.#kept.size
   }
 
-  /** A newer record replaces a known one, but still counts against the peer that told of it first. */
-  add(introduced: Introduced, teller: string): void {
+  /** A newer record replaces a known one, but still counts against the peer that named it first. */
+  add(introduced: Introduced, referrer: string): void {
     const { peer } = introduced
     const known = this.#kept.get(peer)
     if (known !== undefined) {
       if (compareVersions(introduced, known.introduced) > 0)
-        this.#kept.set(peer, { introduced, teller: known.teller })
+        this.#kept.set(peer, { introduced, referrer: known.referrer })
       return
     }
-    const own = this.#of(teller)
-    if (own.length >= INTRODUCTIONS_OF_TELLER_MAX) this.#forgetOne(own)
+    const own = this.#of(referrer)
+    if (own.length >= INTRODUCTIONS_OF_REFERRER_MAX) this.#forgetOne(own)
     else if (this.#kept.size >= INTRODUCTIONS_KEPT_MAX) this.#forgetOne(this.#most())
-    this.#kept.set(peer, { introduced, teller })
+    this.#kept.set(peer, { introduced, referrer })
   }
 
-  /** Removes the announcements that count against this teller. */
-  forgetTeller(teller: string): void {
-    for (const peer of this.#of(teller)) this.#kept.delete(peer)
+  /** Removes the announcements that count against this referrer. */
+  forgetReferrer(referrer: string): void {
+    for (const peer of this.#of(referrer)) this.#kept.delete(peer)
   }
 
   expire(nowMs: number): void {
@@ -56,38 +56,42 @@ export class PeerTable {
   }
 
   /**
-   * Returns a sample from many regions and tellers. Each next announcement has the region and the teller that are rarest in the sample so
+   * Returns a sample from many regions and referrers. Each next announcement has the region and the referrer that are rarest in the sample so
    * far. Ties are broken at random.
    */
-  sample(most: number, nowMs: number, isWanted: (kept: Introduced, teller: string) => boolean): Introduced[] {
+  sample(
+    most: number,
+    nowMs: number,
+    isWanted: (kept: Introduced, referrer: string) => boolean,
+  ): Introduced[] {
     const left = this.#shuffled().filter(
-      ({ introduced, teller }) =>
-        introduced.expiresAtMs - nowMs >= INTRODUCTION_LEAST_MS && isWanted(introduced, teller),
+      ({ introduced, referrer }) =>
+        introduced.expiresAtMs - nowMs >= INTRODUCTION_MIN_MS && isWanted(introduced, referrer),
     )
     const seen = new Map<string, number>()
-    const countOf = ({ introduced, teller }: Kept) =>
-      (seen.get(`in ${introduced.region}`) ?? 0) + (seen.get(`by ${teller}`) ?? 0)
+    const countOf = ({ introduced, referrer }: Kept) =>
+      (seen.get(`in ${introduced.region}`) ?? 0) + (seen.get(`by ${referrer}`) ?? 0)
     const sample: Introduced[] = []
     while (sample.length < most && left.length > 0) {
       let next = 0
       for (const [at, kept] of left.entries()) if (countOf(kept) < countOf(left[next] as Kept)) next = at
       const [chosen] = left.splice(next, 1)
-      const { introduced, teller } = chosen as Kept
-      for (const what of [`in ${introduced.region}`, `by ${teller}`])
+      const { introduced, referrer } = chosen as Kept
+      for (const what of [`in ${introduced.region}`, `by ${referrer}`])
         seen.set(what, (seen.get(what) ?? 0) + 1)
       sample.push(introduced)
     }
     return sample
   }
 
-  #of(teller: string): string[] {
-    return [...this.#kept].flatMap(([peer, kept]) => (kept.teller === teller ? [peer] : []))
+  #of(referrer: string): string[] {
+    return [...this.#kept].flatMap(([peer, kept]) => (kept.referrer === referrer ? [peer] : []))
   }
 
-  /** Returns the peers of the teller with the most entries. */
+  /** Returns the peers of the referrer with the most entries. */
   #most(): string[] {
     const counts = new Map<string, number>()
-    for (const { teller } of this.#kept.values()) counts.set(teller, (counts.get(teller) ?? 0) + 1)
+    for (const { referrer } of this.#kept.values()) counts.set(referrer, (counts.get(referrer) ?? 0) + 1)
     const [first] = [...counts].sort(([, one], [, other]) => other - one)
     return first === undefined ? [] : this.#of(first[0])
   }

@@ -7,7 +7,7 @@ import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS, SWEEP_MS, SWEEPERS_PER_WINDOW } from '../../protocol/core/room/limits.ts'
 import { ROOTS } from '../../protocol/dht/shard-name.ts'
 import { MAILBOX_LOT_LETTERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { MEETING_NEAREST, MEETING_RESIDENTS_MAX } from '../../protocol/mesh/discovery/limits.ts'
+import { DISCOVERY_NEAREST, DISCOVERY_RESIDENTS_MAX } from '../../protocol/mesh/discovery/limits.ts'
 import {
   REPORT_SILENT_PERIODS,
   WATCH_EVERY_MS,
@@ -171,8 +171,8 @@ export const MAILBOXES = {
 } as const
 
 /** Members of one mesh room, halfway between two splits. */
-export const NEIGHBOURHOOD = MEETING_RESIDENTS_MAX / 2
-const LINKS = MEETING_NEAREST + MESH_VISITS
+export const NEIGHBOURHOOD = DISCOVERY_RESIDENTS_MAX / 2
+const LINKS = DISCOVERY_NEAREST + MESH_VISITS
 
 export const MESH = {
   /** Joins the node's own room, visits the others, and makes connections. Each side counts half of a connection. */

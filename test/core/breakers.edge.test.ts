@@ -3,7 +3,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../durable-objects/core/signaling-room.ts'
-import { CLASS_CALLS_LEAST } from '../../protocol/core/circuit-breaker/limits.ts'
+import { CLASS_CALLS_MIN } from '../../protocol/core/circuit-breaker/limits.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../support/edge/socket.ts'
@@ -21,7 +21,7 @@ describe('circuit breaker of a class', () => {
       throw new Error('no room')
     })
     const codes: string[] = []
-    for (let i = 0; i < CLASS_CALLS_LEAST; i++) codes.push((await joinRefusal(`r${i}`)).code)
+    for (let i = 0; i < CLASS_CALLS_MIN; i++) codes.push((await joinRefusal(`r${i}`)).code)
     expect(new Set(codes)).toEqual(new Set(['internal']))
     const { code, frames } = await joinRefusal('busy')
     failing.mockRestore()

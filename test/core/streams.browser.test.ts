@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { ByteStream } from '../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../protocol/core/link/limits.ts'
-import { STREAM_PENDING_BYTES_MAX, STREAM_WINDOW_LEAST_BYTES } from '../../protocol/core/streams/limits.ts'
+import { STREAM_PENDING_BYTES_MAX, STREAM_WINDOW_BYTES_MIN } from '../../protocol/core/streams/limits.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../support/page-client.ts'
@@ -94,7 +94,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
     })
     for (let i = 0; i < 5; i++) expect(await echoes([`meanwhile ${i}`])).toEqual([`meanwhile ${i}`])
     // At most the first window, and the bytes that wait behind it.
-    const most = STREAM_WINDOW_LEAST_BYTES + STREAM_PENDING_BYTES_MAX + 10_000
+    const most = STREAM_WINDOW_BYTES_MIN + STREAM_PENDING_BYTES_MAX + 10_000
     expect(await alice.page.evaluate(() => globalThis.written)).toBeLessThan(most)
     const read = await bob.page.evaluate(
       async () => (await new Response(stream!.readable).arrayBuffer()).byteLength,

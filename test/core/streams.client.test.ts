@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { ByteStream, Room, Waypost } from '../../client/index.ts'
 import { DEPARTED_GRACE_MS } from '../../protocol/core/link/limits.ts'
-import { STREAM_PENDING_BYTES_MAX, STREAM_WINDOW_LEAST_BYTES } from '../../protocol/core/streams/limits.ts'
+import { STREAM_PENDING_BYTES_MAX, STREAM_WINDOW_BYTES_MIN } from '../../protocol/core/streams/limits.ts'
 import { codeOf, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -138,7 +138,7 @@ describe('stream', () => {
     const all = allOf(read.readable)
     await new Blob([new Uint8Array(2_000_000)]).stream().pipeTo(fast.writable)
     expect((await all).length).toBe(2_000_000)
-    expect(written).toBeLessThan(STREAM_WINDOW_LEAST_BYTES + STREAM_PENDING_BYTES_MAX + 10_000)
+    expect(written).toBeLessThan(STREAM_WINDOW_BYTES_MIN + STREAM_PENDING_BYTES_MAX + 10_000)
     expect((await allOf(unread.readable)).length).toBe(1_000_000)
     await writing
   })

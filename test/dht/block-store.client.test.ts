@@ -4,10 +4,10 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
 import { BlockStore } from '../../client/dht/block-store.ts'
-import { type Address, RAW, sha256Cid, tryAddress } from '../../client/dht/cids.ts'
+import { type ContentAddress, RAW, sha256Cid, tryAddress } from '../../client/dht/cids.ts'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
 import { SequenceStore } from '../../client/dht/sequence-store.ts'
-import type { Block, Tree } from '../../client/dht/unixfs.ts'
+import type { Block, FileTree } from '../../client/dht/unixfs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { KEPT_BYTES_MAX, KEPT_COMMIT_BYTES, SEEN_OF_PAGE_MAX } from '../../protocol/dht/content-limits.ts'
@@ -20,11 +20,11 @@ const LATER_MS = 2_000_000
 async function block(seed: number, length = 1_000): Promise<Block> {
   const bytes = new Uint8Array(length)
   new DataView(bytes.buffer).setUint32(0, seed)
-  return { address: tryAddress(sha256Cid(RAW, await hash.sha256(bytes))) as Address, bytes }
+  return { address: tryAddress(sha256Cid(RAW, await hash.sha256(bytes))) as ContentAddress, bytes }
 }
 
 /** Returns a tree whose root is the last block. The blocks have no links, since the store does not decode them. */
-async function tree(...seeds: readonly number[]): Promise<Tree> {
+async function tree(...seeds: readonly number[]): Promise<FileTree> {
   const blocks = await Promise.all(seeds.map((seed) => block(seed)))
   return { root: (blocks.at(-1) as Block).address, blocks }
 }
@@ -72,7 +72,7 @@ describe('block store', () => {
   it('block store: refuses content that does not fit before writing it, and accepts it after other content is deleted', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
-    const large = async (from: number, count: number): Promise<Tree> => {
+    const large = async (from: number, count: number): Promise<FileTree> => {
       const blocks = await Promise.all(Array.from({ length: count }, (_, i) => block(from + i, 2 ** 20)))
       return { root: (blocks.at(-1) as Block).address, blocks }
     }

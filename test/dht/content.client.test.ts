@@ -7,7 +7,7 @@ import { fixedSize } from 'ipfs-unixfs-importer/chunker'
 import { balanced } from 'ipfs-unixfs-importer/layout'
 import { CID } from 'multiformats/cid'
 import { describe, expect, it } from 'vitest'
-import { type Address, addressOf, DAG_PB, RAW, sha256Cid } from '../../client/dht/cids.ts'
+import { type ContentAddress, contentAddressOf, DAG_PB, RAW, sha256Cid } from '../../client/dht/cids.ts'
 import { readDag } from '../../client/dht/dag-reader.ts'
 import { type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
@@ -31,14 +31,14 @@ class Shelf {
     return this
   }
 
-  async node(codec: number, bytes: Uint8Array): Promise<Address> {
-    const address = addressOf('test', sha256Cid(codec, await hash.sha256(bytes)))
+  async node(codec: number, bytes: Uint8Array): Promise<ContentAddress> {
+    const address = contentAddressOf('test', sha256Cid(codec, await hash.sha256(bytes)))
     this.put([{ address, bytes }])
     return address
   }
 
-  read(root: Address, signal = never, progressed: (bytes: number, total: number) => void = () => {}) {
-    const block = async ({ block }: Address) => {
+  read(root: ContentAddress, signal = never, progressed: (bytes: number, total: number) => void = () => {}) {
+    const block = async ({ block }: ContentAddress) => {
       this.asked++
       const bytes = this.blocks.get(blockText(block))
       if (bytes === undefined) throw new Error('not there')
@@ -53,7 +53,7 @@ async function theirs(bytes: Uint8Array): Promise<{ cid: CID; blocks: Map<string
   const blocks = new Map<string, Uint8Array>()
   const blockstore = {
     put: async (cid: CID, content: Uint8Array) => {
-      blocks.set(blockText(addressOf('test', cid).block), content)
+      blocks.set(blockText(contentAddressOf('test', cid).block), content)
       return cid
     },
   }
@@ -107,7 +107,7 @@ describe('buildTree()', () => {
 })
 
 describe('readDag()', () => {
-  const file = (parts: readonly (readonly [Address, number])[], data?: Uint8Array) =>
+  const file = (parts: readonly (readonly [ContentAddress, number])[], data?: Uint8Array) =>
     encodeNode({
       Data: new UnixFS({
         type: 'file',
@@ -150,7 +150,7 @@ describe('readDag()', () => {
     expect(shelf.asked).toBeLessThanOrEqual(1 + 32)
   })
 
-  const failing = async (make: (shelf: Shelf) => Promise<Address>) => {
+  const failing = async (make: (shelf: Shelf) => Promise<ContentAddress>) => {
     const shelf = new Shelf()
     const root = await make(shelf)
     return shelf.read(root).then(
@@ -159,7 +159,7 @@ describe('readDag()', () => {
     )
   }
 
-  it.each<[string, string, (shelf: Shelf) => Promise<Address>]>([
+  it.each<[string, string, (shelf: Shelf) => Promise<ContentAddress>]>([
     ['an undecodable node', 'unsupported', (shelf) => shelf.node(DAG_PB, Uint8Array.of(255, 1, 2))],
     ['a node without data', 'unsupported', (shelf) => shelf.node(DAG_PB, encodeNode({ Links: [] }))],
     [

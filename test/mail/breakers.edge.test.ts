@@ -3,7 +3,7 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
-import { CALL_TIMEOUT_MS, OBJECT_CALLS_LEAST } from '../../protocol/core/circuit-breaker/limits.ts'
+import { CALL_TIMEOUT_MS, OBJECT_CALLS_MIN } from '../../protocol/core/circuit-breaker/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
@@ -25,7 +25,7 @@ async function mailbox(broken = false) {
 describe('mailbox that fails', () => {
   it('circuit breaker: pauses calls to a failing mailbox only, and tests it until it works', async () => {
     const [bad, good] = [await mailbox(true), await mailbox()]
-    for (let i = 0; i < OBJECT_CALLS_LEAST; i++) expect((await reads(bad)).body.error.code).toBe('internal')
+    for (let i = 0; i < OBJECT_CALLS_MIN; i++) expect((await reads(bad)).body.error.code).toBe('internal')
     const { status, headers, body } = await reads(bad)
     expect([status, body.error.code]).toEqual([503, 'unavailable'])
     expect(body.error.retryAfterMs).toBeGreaterThan(0)
@@ -36,7 +36,7 @@ describe('mailbox that fails', () => {
     expect(figures.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
     const calls = (outcome: string) =>
       figures.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
-    expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([OBJECT_CALLS_LEAST, 1, 0])
+    expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([OBJECT_CALLS_MIN, 1, 0])
     await runInDurableObject(mailboxObject(bad.id), (_, { storage }) =>
       storage.sql.exec(
         'CREATE TABLE lots (place INTEGER PRIMARY KEY NOT NULL, heads BLOB NOT NULL, envelopes BLOB NOT NULL)',
@@ -67,7 +67,7 @@ describe('mailbox that fails', () => {
     const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
     })
-    for (let i = 0; i < 3 * OBJECT_CALLS_LEAST; i++)
+    for (let i = 0; i < 3 * OBJECT_CALLS_MIN; i++)
       expect((await reads(owner)).body.error.code).toBe('internal')
     refusing.mockRestore()
     expect((await reads(owner)).status).toBe(200)

@@ -16,10 +16,10 @@ import {
   MESH_REPUBLISH_MS,
   MESH_SEEN_MAX,
 } from '../../protocol/mesh/limits.ts'
-import { Patience } from '../../protocol/mesh/lookups.ts'
+import { PathTimeout } from '../../protocol/mesh/lookups.ts'
 import { RecordStore } from '../../protocol/mesh/record-store.ts'
-import { Republisher } from '../../protocol/mesh/republisher.ts'
-import { Seen } from '../../protocol/mesh/router.ts'
+import { MeshRepublisher } from '../../protocol/mesh/republisher.ts'
+import { ForwardedLookups } from '../../protocol/mesh/router.ts'
 import { RoutingTable } from '../../protocol/mesh/routing-table.ts'
 import type { Checked } from '../../protocol/mesh/types.ts'
 import { Random } from '../sim/random.ts'
@@ -213,7 +213,7 @@ describe('record store', () => {
 
 describe('seen lookups', () => {
   it('seen lookups: a limited number is remembered', () => {
-    const seen = new Seen()
+    const seen = new ForwardedLookups()
     for (let i = 0n; i <= MESH_SEEN_MAX; i++) expect(seen.add(i)).toBe(true)
     expect(seen.add(1n)).toBe(false)
     expect(seen.add(0n)).toBe(true)
@@ -222,7 +222,7 @@ describe('seen lookups', () => {
 
 describe('timeout of a path', () => {
   it('path timeout: begins at some round trips, then follows measured times, within limits', () => {
-    const patience = new Patience()
+    const patience = new PathTimeout()
     expect(patience.ms(100)).toBe(600)
     for (let i = 0; i < 50; i++) patience.measured(700)
     expect(Math.abs(patience.ms(100) - 700)).toBeLessThan(30)
@@ -235,7 +235,7 @@ describe('timeout of a path', () => {
 
 describe('republisher of the mesh', () => {
   it('republisher: publishes at once, then about every ten minutes until the record expires', () => {
-    const published = new Republisher()
+    const published = new MeshRepublisher()
     const publication = {
       given: 'record' as const,
       key: ORIGIN,

@@ -4,9 +4,9 @@
 
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
-import { MembershipMachine } from '../../protocol/core/room-client/machine.ts'
+import { RoomClientMachine } from '../../protocol/core/room-client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room-client/roster.ts'
-import type { MembershipEffect, MembershipInput } from '../../protocol/core/room-client/types.ts'
+import type { RoomClientEffect, RoomClientInput } from '../../protocol/core/room-client/types.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { decode } from '../../protocol/core/wire/codec.ts'
@@ -37,7 +37,7 @@ export class Client {
   /** The connection id. It changes when the page reloads. */
   readonly id: string
   readonly session: Uint8Array
-  readonly machine: MembershipMachine
+  readonly machine: RoomClientMachine
   readonly links = new Map<string, AnyLink>()
   /** Connection ids of the peers that the application sees. */
   readonly present = new Set<string>()
@@ -48,7 +48,7 @@ export class Client {
   readonly #edge: EdgeNode
   readonly #room: string
   readonly #world: World
-  readonly #host: MachineHost<MembershipInput, MembershipEffect>
+  readonly #host: MachineHost<RoomClientInput, RoomClientEffect>
   readonly #listener: ClientListener
   /** Without keys, links are not encrypted. */
   readonly #keys: ClientKeys | undefined
@@ -78,7 +78,7 @@ export class Client {
     const random: Random = world.random(`${name} life ${life}`)
     this.session = random.bytes(16)
     this.id = toBase64url(this.session)
-    this.machine = new MembershipMachine({
+    this.machine = new RoomClientMachine({
       peer,
       session: this.session,
       sessionSecret: this.session,
@@ -137,7 +137,7 @@ export class Client {
 
   // ---- effects of the machine ----------------------------------------------------------------------------------
 
-  #give(input: MembershipInput): void {
+  #give(input: RoomClientInput): void {
     this.#host.give(input)
     const collects = input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
     if (!collects || this.#turnEnds) return
@@ -148,7 +148,7 @@ export class Client {
     })
   }
 
-  #perform(effect: MembershipEffect): void {
+  #perform(effect: RoomClientEffect): void {
     switch (effect.kind) {
       // Admission is not simulated. Every client gets a pass.
       case 'obtainPass':
@@ -195,7 +195,7 @@ export class Client {
     }
   }
 
-  #open({ socket, join }: Extract<MembershipEffect, { kind: 'openSocket' }>): void {
+  #open({ socket, join }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
     const { line, end } = this.#edge.connect(this.name, this.#room, join)
     const view = new RosterView()
     this.line = line

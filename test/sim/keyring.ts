@@ -2,7 +2,7 @@
 
 import { type Identity, identityFromSeed } from '../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { MembershipMachine } from '../../protocol/core/room-client/machine.ts'
+import type { RoomClientMachine } from '../../protocol/core/room-client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room-client/roster.ts'
 import { KeyedLink, type Seen } from './encrypted-link.ts'
 import type { LinkListener } from './link-host.ts'
@@ -70,7 +70,7 @@ interface Client {
   /** The connection id. */
   readonly id: string
   readonly session: Uint8Array
-  readonly machine: MembershipMachine
+  readonly machine: RoomClientMachine
   failed(error: unknown): void
 }
 

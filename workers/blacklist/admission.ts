@@ -1,7 +1,11 @@
 // Refuses blacklisted peers at the Worker. A peer without a pass waits for the current list. A peer with a pass is
 // judged by a list that is at most half a minute old. docs/decisions/0017-blacklist.md says why.
 
-import { BlacklistCache, retryAfterMsOf, type Verdict } from '../../protocol/blacklist/blacklist-cache.ts'
+import {
+  BlacklistCache,
+  type BlacklistVerdict,
+  retryAfterMsOf,
+} from '../../protocol/blacklist/blacklist-cache.ts'
 import { type OffenceReport, offenceOf } from '../../protocol/blacklist/offences.ts'
 import type { AdminTerms, AuditEntry, ListedPeers, Listing } from '../../protocol/blacklist/types.ts'
 import { REGISTRIES, registryObjectName, registryOf } from '../../protocol/core/registries.ts'
@@ -74,7 +78,7 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
   c.executionCtx.waitUntil(report.catch(() => {}))
 }
 
-async function currentVerdict(c: EdgeContext, network: string, peer: Uint8Array): Promise<Verdict> {
+async function currentVerdict(c: EdgeContext, network: string, peer: Uint8Array): Promise<BlacklistVerdict> {
   try {
     const listing = await blacklistOf(c, network, peer).listing(peer)
     return listing === undefined ? { kind: 'clear' } : { kind: 'listed', untilMs: listing.untilMs }
@@ -83,7 +87,7 @@ async function currentVerdict(c: EdgeContext, network: string, peer: Uint8Array)
   }
 }
 
-async function knownVerdict(c: EdgeContext, network: string, peer: Uint8Array): Promise<Verdict> {
+async function knownVerdict(c: EdgeContext, network: string, peer: Uint8Array): Promise<BlacklistVerdict> {
   const name = registryObjectName(network, registryOf(peer))
   const asking = lists.asking(name, Date.now())
   if (asking === 'first') await refreshList(c, network, peer)

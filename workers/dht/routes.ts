@@ -10,7 +10,7 @@ import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import {
   DHT_CLOSEST_MAX,
   DHT_PROVIDERS_ANSWERED_MAX,
-  DHT_TTL_SECONDS_MOST,
+  DHT_TTL_SECONDS_MAX,
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
 import { PROVIDED_LIST_BYTES_MAX, readProvidedList } from '../../protocol/dht/records/provider-list.ts'
@@ -92,7 +92,7 @@ export const dhtRoutes: Routes = {
       network,
       ttl: described(
         'Seconds that a value is stored',
-        integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MOST.value, default: DHT_TTL_SECONDS_MOST.value }),
+        integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MAX.value, default: DHT_TTL_SECONDS_MAX.value }),
       ),
     },
     body: bytes('A value whose digest is the key, or a record that its owner signed', OCTETS, RECORD_TYPE),
@@ -196,7 +196,7 @@ async function putRecord(c: EdgeContext): Promise<Response> {
 
 /** Returns undefined if the value is too large. */
 function valueRecord(c: EdgeContext, { hashCode }: NamedKey, value: Uint8Array): Uint8Array | undefined {
-  const ttlSeconds = Number(c.req.query('ttl') ?? DHT_TTL_SECONDS_MOST.value)
+  const ttlSeconds = Number(c.req.query('ttl') ?? DHT_TTL_SECONDS_MAX.value)
   return value.length > DHT_VALUE_BYTES_MAX ? undefined : encodeValue({ code: hashCode, ttlSeconds, value })
 }
 

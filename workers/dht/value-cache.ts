@@ -3,7 +3,7 @@
 
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { DHT_CACHE_ABSENT_MS } from '../../protocol/dht/limits.ts'
-import type { FoundRecord } from '../../protocol/dht/record-cache.ts'
+import type { CacheableRecord } from '../../protocol/dht/record-cache.ts'
 import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/value.ts'
 import type { Key } from '../../protocol/dht/types.ts'
 
@@ -20,7 +20,7 @@ export async function cachedValue(
   network: string,
   key: Key,
   nowMs: number,
-): Promise<FoundRecord | undefined> {
+): Promise<CacheableRecord | undefined> {
   if (nowMs < absentUntilMs) return undefined
   try {
     const response = await caches.default.match(cachePlaceOf(network, key))
@@ -39,7 +39,7 @@ export async function cachedValue(
 export function keepValue(
   network: string,
   key: Key,
-  record: FoundRecord,
+  record: CacheableRecord,
   nowMs: number,
 ): Promise<void> | undefined {
   const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)

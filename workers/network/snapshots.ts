@@ -3,7 +3,7 @@
 
 import {
   REGISTRY_ANSWER_MS,
-  WATCH_EVERY_LEAST_MS,
+  WATCH_EVERY_MIN_MS,
   WATCH_EVERY_MS,
   WATCH_PEERS_MAX,
   WATCH_QUIET_MS,
@@ -27,7 +27,7 @@ const shared = new Shared<readonly (Known | undefined)[]>(WATCHED_NETWORKS_MAX, 
 export function watchEveryMs(c: EdgeContext): number {
   const periodMs = reportPeriodMs(c)
   if (periodMs === 0) return WATCH_EVERY_MS
-  return Math.min(WATCH_EVERY_MS, Math.max(WATCH_EVERY_LEAST_MS, periodMs / 12))
+  return Math.min(WATCH_EVERY_MS, Math.max(WATCH_EVERY_MIN_MS, periodMs / 12))
 }
 
 function quietMs(c: EdgeContext): number {

@@ -5,10 +5,10 @@ import type { Tab } from '../types.ts'
 import type { Contact, Peer, Via } from './types.ts'
 
 /** A tab in the room, as the room knows it. */
-export interface Member<Presence extends object> {
+export interface PeerMember<Presence extends object> {
   readonly tab: Tab
   peer: Peer<Presence>
-  /** Of its presence; -1 until that has come. */
+  /** The version of its presence, or -1 until the first one arrives. */
   version: number
   /** False until `join` is emitted. */
   isShown: boolean

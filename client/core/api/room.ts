@@ -1,4 +1,4 @@
-// A room as applications see it: who is there, what they show of themselves, and the channels between them.
+// A room as applications see it: its members, their presence, and the channels between them.
 
 import { BROADCAST_BYTES_MAX } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import type { DropReason } from '../../../protocol/core/drops.ts'
@@ -12,13 +12,13 @@ import type { ClientFeatures } from '../features/feature-host.ts'
 import type { Links } from '../link/links.ts'
 import { nowMs, oncePerMicrotask } from '../machine-runner.ts'
 import { checkOptions } from '../options.ts'
-import type { ActiveRoom, RoomView } from '../room/active-room.ts'
+import type { ActiveRoom, RoomObserver } from '../room/active-room.ts'
 import type { Tab } from '../types.ts'
 import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
 import { Channels } from './channels.ts'
 import { Listeners } from './listeners.ts'
 import { OwnPresence } from './presence.ts'
-import { lacks, type Member, RoomPeer } from './room-peer.ts'
+import { lacks, type PeerMember, RoomPeer } from './room-peer.ts'
 import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
 import type { ByteStream, Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
@@ -40,15 +40,15 @@ export interface RoomClient {
 
 type Message = Omit<ChannelMessage<unknown>, 'from'>
 
-export class RoomMembers<Presence extends object> implements ChannelOwner, RoomView {
+export class RoomMembers<Presence extends object> implements ChannelOwner, RoomObserver {
   /** The object that the application gets. */
   readonly api: Room<Presence>
   readonly room: string
   readonly #active: ActiveRoom
   readonly #client: RoomClient
-  readonly #members = new Map<string, Member<Presence>>()
+  readonly #members = new Map<string, PeerMember<Presence>>()
   /** Tabs whose last messages may still be on their way. */
-  readonly #left = new Map<string, Member<Presence>>()
+  readonly #left = new Map<string, PeerMember<Presence>>()
   readonly #listeners = new Listeners<RoomEvents<Presence>>('room', [
     'join',
     'leave',
@@ -122,7 +122,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     const { links } = this.#client // A lying edge can give a tab the session of another peer's link.
     if (links.blocked.has(tab.id) || links.all.get(tab.connectionId)?.id !== tab.id) return
     const isNew = this.#state !== 'joining'
-    const member: Member<Presence> = {
+    const member: PeerMember<Presence> = {
       tab,
       peer: new RoomPeer(tab, {}, links),
       version: -1,
@@ -186,12 +186,12 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   }
 
   /** The tab may have told us its presence before we lost sight of it. */
-  #showWithoutPresence(member: Member<Presence>): void {
+  #showWithoutPresence(member: PeerMember<Presence>): void {
     this.#show(member)
     if (!this.#isLarge) this.#askForPresence(member.tab)
   }
 
-  #show(member: Member<Presence>): void {
+  #show(member: PeerMember<Presence>): void {
     clearTimeout(member.timer)
     if (member.isShown) return
     member.isShown = true
@@ -272,7 +272,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
   }
 
   #receivePresence(
-    member: Member<Presence>,
+    member: PeerMember<Presence>,
     [, version, presence, isQuestion]: readonly unknown[],
   ): undefined {
     if (isQuestion === true) this.#sendPresence(this.#presence.bytes, true, [member.tab])
@@ -286,7 +286,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
     this.#show(member)
   }
 
-  #update(member: Member<Presence>, presence: Partial<Presence>): void {
+  #update(member: PeerMember<Presence>, presence: Partial<Presence>): void {
     member.peer = new RoomPeer(member.tab, presence, this.#client.links)
     this.#peers = undefined
     if (member.isShown) this.#listeners.emit('update', member.peer)
@@ -374,7 +374,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomV
 
   tabOf(to: To): Tab {
     const members = this.#tabsOf(to).map(
-      ({ connectionId }) => this.#members.get(connectionId) as Member<Presence>,
+      ({ connectionId }) => this.#members.get(connectionId) as PeerMember<Presence>,
     )
     return members.reduce((last, member) => (member.heardAtMs > last.heardAtMs ? member : last)).tab
   }

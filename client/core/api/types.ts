@@ -165,9 +165,9 @@ export interface RoomEvents<Presence extends object> {
 /** Someone who can be written to. The id is proven by a key. */
 export interface Contact {
   readonly id: PeerId
-  /** Said by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
+  /** Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
   readonly userId?: string | undefined
-  /** Said by your server, as `userId` is. */
+  /** Set by your server, as `userId` is. */
   readonly claims?: Readonly<Fields> | undefined
 }
 

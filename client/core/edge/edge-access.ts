@@ -1,14 +1,19 @@
 // The edges as features use them: requests and sockets to each, and which edges there are.
 
 import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
-import type { ToldEdge } from '../../../protocol/core/told-edge.ts'
+import type { ReferredEdge } from '../../../protocol/core/referred-edge.ts'
 import { nowMs } from '../machine-runner.ts'
 import type { Edge } from './edge.ts'
 import { type EdgeRequest, fetchFromEdge } from './edge-fetch.ts'
 import { edgeUrl } from './edge-info.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
-import { inTurn, keepToldEdges, mayUseLearntEdges, readToldEdges } from './told-edges.ts'
+import {
+  mayUseLearntEdges,
+  rankReferredEdges,
+  readReferredEdges,
+  storeReferredEdges,
+} from './referred-edges.ts'
 
 export interface EdgeAccess {
   readonly url: URL
@@ -33,10 +38,10 @@ export interface EdgeDirectory {
   reportEveryMs(): Promise<number>
   /** True if the client's own edges use https. Then edges without it must not be learnt. */
   readonly isSecure: boolean
-  /** Returns the edges that peers told of, also in earlier runs of the client. */
-  told(): Promise<readonly ToldEdge[]>
+  /** Returns the edges that peers named, also in earlier runs of the client. */
+  referred(): Promise<readonly ReferredEdge[]>
   /** Replaces them. They are used when no other edge answers. */
-  learn(edges: readonly ToldEdge[]): void
+  learn(edges: readonly ReferredEdge[]): void
   /** Calls the handler when an edge fails and no other one is known to work. */
   onTrouble(handler: () => void): void
 }
@@ -68,12 +73,12 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     get isSecure() {
       return isSecure()
     },
-    told: () => readToldEdges(storage, network, isSecure(), nowMs()),
-    learn: (told) => {
+    referred: () => readReferredEdges(storage, network, isSecure(), nowMs()),
+    learn: (referred) => {
       // The edge of a stranger would let in everyone whom a closed edge refuses.
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
-      keeping = keeping.then(() => keepToldEdges(storage, network, told))
-      edges.learn(inTurn(told, network))
+      keeping = keeping.then(() => storeReferredEdges(storage, network, referred))
+      edges.learn(rankReferredEdges(referred, network))
     },
     onTrouble: (handler) => {
       edges.onTrouble = handler

@@ -16,7 +16,7 @@ import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeInfo } from './edge-info.ts'
-import type { Answer } from './proof-of-work.ts'
+import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
 
 /** The client that uses the edge. */
@@ -103,7 +103,7 @@ export class Edge {
     this.#challenge = ''
     const audience = await audienceOf(suite.hash, this.url.origin, network)
     const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
-    let answer: Answer | undefined
+    let answer: ChallengeAnswer | undefined
     if (challenge !== '') {
       const { answerChallenge } = await import('./proof-of-work.ts')
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })

@@ -4,7 +4,7 @@
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { EdgeStatus } from '../types.ts'
 import { Edge, type EdgeClient } from './edge.ts'
-import type { Failover, SocketNews } from './failover.ts'
+import type { Failover, SocketOutcome } from './failover.ts'
 
 export class Edges {
   readonly client: EdgeClient
@@ -12,8 +12,8 @@ export class Edges {
   readonly named: readonly Edge[]
   /** In use: rooms are joined there. */
   current: Edge
-  /** Addresses that peers told of, the best first. Used when no other edge answers. */
-  told: readonly string[] = []
+  /** Addresses that peers named, the best first. Used when no other edge answers. */
+  referred: readonly string[] = []
   /** Called when the client uses another edge than before. */
   moved = () => {}
   /** True while no edge is known to work. */
@@ -43,9 +43,12 @@ export class Edges {
 
   /** Undefined while the client knows one edge only. */
   get status(): readonly EdgeStatus[] | undefined {
-    if (this.#failover !== undefined || this.told.length === 0) return this.#failover?.status
+    if (this.#failover !== undefined || this.referred.length === 0) return this.#failover?.status
     const used = { url: this.current.url.href, state: 'healthy', inUse: true, learnt: false } as const
-    return [used, ...this.told.map((url) => ({ url, state: 'untried', inUse: false, learnt: true }) as const)]
+    return [
+      used,
+      ...this.referred.map((url) => ({ url, state: 'untried', inUse: false, learnt: true }) as const),
+    ]
   }
 
   /** True while a socket to an edge is open. */
@@ -63,7 +66,7 @@ export class Edges {
     this.onTrouble()
   }
 
-  heard(edge: Edge, news: SocketNews): void {
+  heard(edge: Edge, news: SocketOutcome): void {
     if (news === 'accepted') this.isTroubled = false
     if (this.#failover !== undefined) return this.#failover.heard(edge, news)
     if (news === 'accepted') {
@@ -78,7 +81,7 @@ export class Edges {
   }
 
   learn(urls: readonly string[]): void {
-    this.told = urls.filter((url) => this.named.every((edge) => edge.url.href !== url))
+    this.referred = urls.filter((url) => this.named.every((edge) => edge.url.href !== url))
     this.#failover?.learn(urls)
   }
 

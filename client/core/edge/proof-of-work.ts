@@ -34,7 +34,7 @@ const INLINE_BITS_MAX = 10
 const SLICE_TRIES = 512
 
 /** A challenge with the work that it asks for, which may still be going on. */
-export interface Answer {
+export interface ChallengeAnswer {
   readonly challenge: Challenge
   readonly stamp: Uint8Array | Promise<Uint8Array>
 }
@@ -46,7 +46,7 @@ export async function answerChallenge(
   audience: Uint8Array,
   peer: Uint8Array,
   options: StampOptions,
-): Promise<Answer | undefined> {
+): Promise<ChallengeAnswer | undefined> {
   const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
   if (challenge === undefined) return undefined
   if (challenge.bits === 0) return { challenge, stamp: new Uint8Array(STAMP_BYTES) }

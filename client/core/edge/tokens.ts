@@ -26,7 +26,7 @@ export class Tokens {
     return this.#last.get(applicationRoom(room)) ?? this.fresh(room)
   }
 
-  /** The first failure for a room ends `join()`. After other failures the client tries again: the server may be down for a moment. */
+  /** The first failure for a room ends `join()`. After other failures the client tries again: the server may be down briefly. */
   async fresh(name?: string): Promise<string> {
     const room = applicationRoom(name)
     const timeout = Promise.withResolvers<never>()

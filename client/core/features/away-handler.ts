@@ -1,4 +1,4 @@
-// How a feature delivers messages while no link does. Mail is the one that does, and the core knows no more of it than this.
+// The interface between the core and the feature that delivers messages to offline peers. Mail implements it.
 
 import type { Priority } from '../../../protocol/core/priority-queue.ts'
 import type { MailReceipt, Receipt, Via } from '../api/types.ts'

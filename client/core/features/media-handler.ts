@@ -1,4 +1,4 @@
-// How a feature carries the sound and pictures of a room. The core knows no more of calls than this.
+// The interface between the core and the feature that carries a room's audio and video.
 
 import type { To } from '../api/types.ts'
 import type { Tab } from '../types.ts'

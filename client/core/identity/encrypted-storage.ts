@@ -6,7 +6,7 @@ import {
   encodeEntry,
   entryEncryption,
 } from '../../../protocol/core/crypto/storage/entry-encryption.ts'
-import type { Keeping } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
+import type { StorageCrypto } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { Changes, Entry, EntryRange, Storage } from './storage.ts'
@@ -54,7 +54,7 @@ export interface Row {
 
 /** Closing waits for commits, releases all locks and closes the database. */
 export async function encryptedStorage(
-  keeping: Keeping,
+  keeping: StorageCrypto,
   storageKey: Uint8Array,
   database: Database,
 ): Promise<Storage & { close(): Promise<void> }> {

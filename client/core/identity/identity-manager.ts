@@ -8,7 +8,7 @@ import {
   type Secrets,
   sealSecrets,
 } from '../../../protocol/core/crypto/storage/identity-record.ts'
-import type { Keeping } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
+import type { StorageCrypto } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
 import { identityFromRoot } from '../../../protocol/core/crypto/storage/root.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -132,7 +132,7 @@ async function forget(directory: string | undefined, name: string): Promise<void
 
 // ---- the parts of these ---------------------------------------------------------------------------------------------
 
-async function deviceFor(directory: string | undefined): Promise<{ device: Device; keeping: Keeping }> {
+async function deviceFor(directory: string | undefined): Promise<{ device: Device; keeping: StorageCrypto }> {
   checkDirectory('identities', directory)
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   if (subtle === undefined)
@@ -163,7 +163,7 @@ async function read(device: Device, name: string): Promise<StoredIdentity | 'dam
 async function add(
   device: Device,
   database: Database,
-  keeping: Keeping,
+  keeping: StorageCrypto,
   name: string,
   secrets: Secrets,
   passphrase: string | undefined,
@@ -188,7 +188,7 @@ const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityErrorCode, stri
 
 async function secretsOf(
   device: Device,
-  keeping: Keeping,
+  keeping: StorageCrypto,
   name: string,
   stored: StoredIdentity | 'damaged' | undefined,
   passphrase: string | undefined,

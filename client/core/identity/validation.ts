@@ -8,13 +8,13 @@ import { isNetworkName } from '../../../protocol/core/names.ts'
 import { checkOptions } from '../options.ts'
 import type { IdentityChoice } from '../types.ts'
 
-export interface Chosen {
+export interface ChosenIdentity {
   readonly name: string
   readonly passphrase: string | undefined
   readonly directory: string | undefined
 }
 
-export function checkChosen(what: string, choice: IdentityChoice): Chosen {
+export function checkChosen(what: string, choice: IdentityChoice): ChosenIdentity {
   if (typeof choice === 'string') {
     checkName(what, choice)
     return { name: choice, passphrase: undefined, directory: undefined }

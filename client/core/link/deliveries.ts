@@ -4,7 +4,7 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { LinkVia } from '../types.ts'
 
 /** How the link machine ended a message. */
-export type Outcome = { readonly via: LinkVia } | 'timeout' | 'abandoned'
+export type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned'
 
 interface Delivery {
   readonly resolve: (via: LinkVia) => void
@@ -48,7 +48,7 @@ export class Deliveries {
     })
   }
 
-  settle(token: number, outcome: Outcome): void {
+  settle(token: number, outcome: DeliveryOutcome): void {
     const isDelivered = typeof outcome === 'object'
     if (isDelivered) this.#counts.delivered++
     else if (!this.#isClosing) this.#counts.failed++

@@ -6,8 +6,8 @@ import { typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
 import type { RecordDrop } from '../../../protocol/core/crypto/records/drops.ts'
 import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/crypto/records/key-update.ts'
 import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/crypto/records/layout.ts'
-import type { Opened } from '../../../protocol/core/crypto/records/receiver.ts'
-import type { Channel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
+import type { OpenedRecord } from '../../../protocol/core/crypto/records/receiver.ts'
+import type { RecordChannel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
 import { RecordWriter } from '../../../protocol/core/crypto/records/record-writer.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
@@ -45,7 +45,7 @@ export interface SecureLinkListener {
 }
 
 /** Each channel has keys and record numbers of its own. A relay path has one channel without order, because rooms may drop frames. */
-const LANES: Readonly<Record<ChannelName, Omit<Channel, 'path'>>> = {
+const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },
   bulk: { lane: 1, ordered: true },
   gossip: { lane: 2, ordered: false },
@@ -285,7 +285,7 @@ export class SecureLink {
   }
 
   /** Returns undefined if the peer sends faster than we decrypt: its records must not fill our memory. */
-  #decrypt(layer: RecordLayer, from: Channel, bytes: Uint8Array) {
+  #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
     if (this.#openingBytes + cost > OPENING_BYTES_MAX) {
       this.#listener.dropped('over-window')
@@ -309,7 +309,7 @@ export class SecureLink {
     })
   }
 
-  #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: Opened): void {
+  #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: OpenedRecord): void {
     const isFirst = state.heard.size === 0
     state.heard.add(channel)
     if (isFirst) this.#runner.give({ kind: 'heard', session: session.id, path: state.id })
@@ -343,7 +343,7 @@ export class SecureLink {
   }
 }
 
-function channelOf({ via }: Path, path: number, name: ChannelName): Channel {
+function channelOf({ via }: Path, path: number, name: ChannelName): RecordChannel {
   return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
 }
 

@@ -21,7 +21,7 @@ export interface RoomOwner extends BroadcastOwner {
 }
 
 /** The application's side of a room. */
-export interface RoomView {
+export interface RoomObserver {
   arrived(member: KnownMember): void
   departed(member: Tab): void
   /** The member's entry in the roster changed. */
@@ -42,7 +42,7 @@ export class ActiveRoom {
   readonly #owner: RoomOwner
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
-  #view: RoomView | undefined
+  #view: RoomObserver | undefined
   #broadcasts: Promise<Broadcasts> | undefined
   #leaving: Promise<void> | undefined
   /** Calls of `join()` that wait for us to be in the room. */
@@ -91,7 +91,7 @@ export class ActiveRoom {
   }
 
   /** The application has joined the room. */
-  show(view: RoomView): void {
+  show(view: RoomObserver): void {
     this.#view = view
     for (const member of this.members) {
       this.#owner.links.meet(member)

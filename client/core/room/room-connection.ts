@@ -7,12 +7,12 @@ import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import { MembershipMachine } from '../../../protocol/core/room-client/machine.ts'
+import { RoomClientMachine } from '../../../protocol/core/room-client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type {
   EndReason,
-  MembershipEffect,
-  MembershipInput,
+  RoomClientEffect,
+  RoomClientInput,
 } from '../../../protocol/core/room-client/types.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
@@ -36,7 +36,7 @@ export interface RoomListener {
   ended(reason: EndReason, cause: unknown, edge: URL): void
 }
 
-export interface RoomHostOptions {
+export interface RoomConnectionOptions {
   readonly network: string
   readonly name: string
   readonly identity: Identity
@@ -46,16 +46,16 @@ export interface RoomHostOptions {
 }
 
 /** Frames of the same turn share a message with these. */
-const COLLECTED: ReadonlySet<MembershipInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
+const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
 
 export class RoomConnection {
   readonly name: string
   readonly network: string
-  readonly machine: MembershipMachine
-  readonly #options: RoomHostOptions
+  readonly machine: RoomClientMachine
+  readonly #options: RoomConnectionOptions
   /** A password filter replaces it before the start. */
   listener: RoomListener
-  readonly #host: MachineRunner<MembershipInput, MembershipEffect>
+  readonly #host: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
   /** Undefined once the links have had the chance to use it. */
   #hello: Hello | undefined
@@ -63,7 +63,7 @@ export class RoomConnection {
   #isGreeted = false
   readonly #endTurn = oncePerMicrotask(() => this.#host.give({ kind: 'endOfTurn' }))
 
-  constructor(options: RoomHostOptions, listener: RoomListener) {
+  constructor(options: RoomConnectionOptions, listener: RoomListener) {
     const { edges, name: room, identity, metadata, firstJoinWithinMs } = options
     this.name = room
     this.network = options.network
@@ -71,7 +71,7 @@ export class RoomConnection {
     this.#socket = new EdgeSocket({ edges, path, room, give: (input) => this.give(input) })
     this.#options = options
     this.listener = listener
-    this.machine = new MembershipMachine({
+    this.machine = new RoomClientMachine({
       peer: identity.bytes,
       session: identity.session,
       sessionSecret: identity.sessionSecret,
@@ -101,7 +101,7 @@ export class RoomConnection {
     return this.#isGreeted ? this.#hello : undefined
   }
 
-  #entered({ again, greeted }: Extract<MembershipEffect, { kind: 'entered' }>): void {
+  #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
     this.#socket.changed(true)
     this.#isGreeted = greeted
     this.listener.entered(again)
@@ -114,12 +114,12 @@ export class RoomConnection {
     this.#hello = undefined
   }
 
-  give(input: MembershipInput): void {
+  give(input: RoomClientInput): void {
     this.#host.give(input)
     if (COLLECTED.has(input.kind)) this.#endTurn()
   }
 
-  #perform(effect: MembershipEffect): void {
+  #perform(effect: RoomClientEffect): void {
     switch (effect.kind) {
       case 'openSocket':
         return this.#open(effect)
@@ -155,7 +155,7 @@ export class RoomConnection {
     }
   }
 
-  #open({ socket, join, pass }: Extract<MembershipEffect, { kind: 'openSocket' }>): void {
+  #open({ socket, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
     const { status, named } = this.#options.edges
     if (status !== undefined) this.give({ kind: 'patience', standIn: this.#socket.edge !== named[0] })
     const hello = this.#hello?.m1 ?? join.hello

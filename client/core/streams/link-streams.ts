@@ -1,4 +1,4 @@
-// The streams of one link: hosts the streams machine, and keeps the streams it speaks of.
+// The streams of one link: runs the streams machine, and holds the open streams.
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
@@ -61,7 +61,7 @@ export class LinkStreams {
   open(label: string, signal: AbortSignal | undefined): PeerStream {
     const id = this.#machine.reserve()
     if (id === undefined) {
-      throw new WaypostError('queue-full', `as many streams to ${this.#peer} are open as may be`)
+      throw new WaypostError('queue-full', `too many streams to ${this.#peer} are open; close one first`)
     }
     const stream = this.#keep(id, label)
     this.#host.give({ kind: 'open', stream: id, label })
@@ -142,13 +142,13 @@ export class LinkStreams {
   #errorOf(failure: Failure): WaypostError {
     switch (failure.why) {
       case 'reset':
-        return lateError('reset', 'the peer broke the stream off', { cause: failure.code })
+        return lateError('reset', 'the peer reset the stream', { cause: failure.code })
       case 'stop':
-        return lateError('reset', 'the peer reads no more', { cause: failure.code })
+        return lateError('reset', 'the peer stopped reading', { cause: failure.code })
       case 'refused':
         return lateError('declined', REFUSALS[failure.reason])
       case 'over-window':
-        return lateError('reset', 'the peer sent more than it may')
+        return lateError('reset', 'the peer exceeded the window of the stream')
       case 'lost':
         return this.#lost
     }

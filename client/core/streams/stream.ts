@@ -1,4 +1,4 @@
-// One stream as the platform's own: a ReadableStream and a WritableStream over what the streams machine says and asks.
+// Wraps one stream of the streams machine in a ReadableStream and a WritableStream.
 
 import type { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
@@ -10,7 +10,7 @@ import { ByteQueue } from './byte-queue.ts'
 
 /** Written and not yet asked for: two messages, so that the next is there when one has left. */
 const WRITE_AHEAD_BYTES = 128 * 1024
-const CODE_MOST = 2 ** 32 - 1
+const CODE_MAX = 2 ** 32 - 1
 
 export interface StreamPort {
   give(input: StreamsInput): void
@@ -71,7 +71,7 @@ export class PeerStream implements WaypostStream {
   }
 
   reset(code = 0): void {
-    if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MOST}`)
+    if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
     this.breakOff(lateError('reset', 'the stream was reset by this side', { cause: code }), code)
   }
 
@@ -205,5 +205,5 @@ function codeOf(reason: unknown): number {
 }
 
 function isCode(value: unknown): value is number {
-  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= CODE_MOST
+  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= CODE_MAX
 }

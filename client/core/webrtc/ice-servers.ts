@@ -156,8 +156,8 @@ export class IceServers {
       const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
       if (response.ok && this.#take(body)) return 'renewed'
-      const { retryAfterMs: said } = (body?.error ?? {}) as { retryAfterMs?: unknown }
-      if (typeof said === 'number') retryAfterMs = Math.min(said, TURN_FAILED_RETRY_MAX_MS)
+      const { retryAfterMs: requestedMs } = (body?.error ?? {}) as { retryAfterMs?: unknown }
+      if (typeof requestedMs === 'number') retryAfterMs = Math.min(requestedMs, TURN_FAILED_RETRY_MAX_MS)
     } catch {
       // Offline, silent, refused a pass, or no edge at all: asked again as for any other failure.
     }

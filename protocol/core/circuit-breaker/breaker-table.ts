@@ -8,22 +8,22 @@ import type { Random } from '../machine-interface.ts'
 import type { CallCounts } from './call-window.ts'
 import {
   BREAKER,
+  type BreakerCall,
   type BreakerState,
-  type Call,
+  type CallOutcome,
   CircuitBreaker,
   type Health,
-  type Outcome,
 } from './circuit-breaker.ts'
-import { CLASS_CALLS_LEAST, DOUBTFUL_OBJECTS_MAX } from './limits.ts'
+import { CLASS_CALLS_MIN, DOUBTFUL_OBJECTS_MAX } from './limits.ts'
 
 const ONE = BREAKER
-const WHOLE = { ...BREAKER, callsLeast: CLASS_CALLS_LEAST }
+const WHOLE = { ...BREAKER, callsMin: CLASS_CALLS_MIN }
 
 /** A call in progress, for `ended`. */
 export interface ObjectCall {
   readonly name: string
-  readonly ofClass: Call
-  readonly ofObject: Call | undefined
+  readonly ofClass: BreakerCall
+  readonly ofObject: BreakerCall | undefined
 }
 
 export type ObjectVerdict =
@@ -54,7 +54,7 @@ export class BreakerTable {
     return { ...whole, by: 'class' }
   }
 
-  ended({ name, ofClass, ofObject }: ObjectCall, outcome: Outcome, nowMs: number): void {
+  ended({ name, ofClass, ofObject }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
     const bad = this.#whole.isBad(ofClass, outcome, nowMs)
     const known = this.#objects.get(name)
     const isNews = !bad || known === undefined || known.state === 'closed'

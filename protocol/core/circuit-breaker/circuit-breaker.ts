@@ -10,7 +10,7 @@ import type { Random } from '../machine-interface.ts'
 import { type CallCounts, CallWindow } from './call-window.ts'
 import {
   BREAKER_BAD_SHARE,
-  BREAKER_OPEN_MOST_MS,
+  BREAKER_OPEN_MAX_MS,
   BREAKER_OPEN_MS,
   BREAKER_SUCCESSES,
   BREAKER_WINDOW_MS,
@@ -19,7 +19,7 @@ import {
   CALL_TIMEOUT_MS,
   DEGRADED_SHARE,
   HEALTHY_SHARE,
-  OBJECT_CALLS_LEAST,
+  OBJECT_CALLS_MIN,
 } from './limits.ts'
 
 export const BREAKER_STATES = ['closed', 'half-open', 'open'] as const
@@ -30,7 +30,7 @@ export type Health = (typeof HEALTHS)[number]
 export interface BreakerConfig {
   readonly windowMs: number
   /** The breaker opens only if the window has at least this many calls. */
-  readonly callsLeast: number
+  readonly callsMin: number
   /** The share of bad calls that opens it. */
   readonly badShare: number
   /** A call that took this long is bad, even if it succeeded. */
@@ -39,7 +39,7 @@ export interface BreakerConfig {
   readonly promptMs: number
   /** How long it stays open at first, and at most. */
   readonly openMs: number
-  readonly openMostMs: number
+  readonly openMaxMs: number
   /** Number of good probes in a row that close it. */
   readonly successes: number
   /** A probe without a result has failed after this time. */
@@ -49,30 +49,30 @@ export interface BreakerConfig {
 /** The values for one Durable Object. */
 export const BREAKER: BreakerConfig = {
   windowMs: BREAKER_WINDOW_MS,
-  callsLeast: OBJECT_CALLS_LEAST,
+  callsMin: OBJECT_CALLS_MIN,
   badShare: BREAKER_BAD_SHARE,
   slowMs: CALL_SLOW_MS,
   promptMs: CALL_PROMPT_MS,
   openMs: BREAKER_OPEN_MS,
-  openMostMs: BREAKER_OPEN_MOST_MS,
+  openMaxMs: BREAKER_OPEN_MAX_MS,
   successes: BREAKER_SUCCESSES,
   probeMs: CALL_TIMEOUT_MS,
 }
 
 /** A call in progress, for `ended`. */
-export interface Call {
+export interface BreakerCall {
   readonly beganAtMs: number
   readonly era: number
 }
 
-export type Verdict =
-  | { readonly pass: true; readonly call: Call }
+export type BreakerVerdict =
+  | { readonly pass: true; readonly call: BreakerCall }
   | { readonly pass: false; readonly retryAfterMs: number }
 
 /**
  * `unheard`: the result says nothing about the dependency, for example because the caller gave up.
  */
-export type Outcome = 'succeeded' | 'failed' | 'unheard'
+export type CallOutcome = 'succeeded' | 'failed' | 'unheard'
 
 export class CircuitBreaker {
   readonly #config: BreakerConfig
@@ -83,7 +83,7 @@ export class CircuitBreaker {
   #openUntilMs = 0
   /** How often it opened since it was last closed. */
   #openings = 0
-  #probe: Call | undefined
+  #probe: BreakerCall | undefined
   #successes = 0
 
   /** `random` spreads the probes of several clients over time. */
@@ -97,7 +97,7 @@ export class CircuitBreaker {
     return this.#state
   }
 
-  ask(nowMs: number): Verdict {
+  ask(nowMs: number): BreakerVerdict {
     this.#giveUpProbe(nowMs)
     if (this.#state === 'open') {
       if (nowMs < this.#openUntilMs)
@@ -114,7 +114,7 @@ export class CircuitBreaker {
     return { pass: true, call }
   }
 
-  ended(call: Call, outcome: Outcome, nowMs: number): void {
+  ended(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
     if (call.era !== this.#era) return
     if (call === this.#probe) this.#probe = undefined
     else if (this.#state !== 'closed') return
@@ -127,11 +127,11 @@ export class CircuitBreaker {
   }
 
   /** Reports a call that was made without `ask`. It counts only while the breaker is closed. */
-  noted(beganAtMs: number, outcome: Outcome, nowMs: number): void {
+  noted(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
     this.ended({ beganAtMs, era: this.#era }, outcome, nowMs)
   }
 
-  isBad(call: { readonly beganAtMs: number }, outcome: Outcome, nowMs: number): boolean {
+  isBad(call: { readonly beganAtMs: number }, outcome: CallOutcome, nowMs: number): boolean {
     if (outcome === 'unheard') return false
     return outcome === 'failed' || nowMs - call.beganAtMs >= this.#config.slowMs
   }
@@ -144,7 +144,7 @@ export class CircuitBreaker {
     return healthOf(this.#state, this.counts(nowMs))
   }
 
-  #note(call: Call, outcome: Outcome, nowMs: number): boolean {
+  #note(call: BreakerCall, outcome: CallOutcome, nowMs: number): boolean {
     const bad = this.isBad(call, outcome, nowMs)
     const failed = outcome === 'failed'
     const late = failed || nowMs - call.beganAtMs > this.#config.promptMs
@@ -154,7 +154,7 @@ export class CircuitBreaker {
 
   #isTooBad(nowMs: number): boolean {
     const { calls, bad } = this.#window.counts(nowMs)
-    return calls >= this.#config.callsLeast && bad >= calls * this.#config.badShare
+    return calls >= this.#config.callsMin && bad >= calls * this.#config.badShare
   }
 
   #giveUpProbe(nowMs: number): void {
@@ -163,8 +163,8 @@ export class CircuitBreaker {
   }
 
   #open(nowMs: number): void {
-    const { openMs, openMostMs } = this.#config
-    const lengthMs = Math.min(openMostMs, openMs * 2 ** this.#openings++)
+    const { openMs, openMaxMs } = this.#config
+    const lengthMs = Math.min(openMaxMs, openMs * 2 ** this.#openings++)
     this.#openUntilMs = nowMs + lengthMs * (0.75 + this.#random() / 2)
     this.#enter('open')
   }

@@ -16,15 +16,15 @@ export const CALL_TIMEOUT_MS = 10_000
 export const CALL_PROMPT_MS = 500
 
 /** The breaker of an object needs at least this many calls. Fewer can be chance, or a deploy that moved the object. */
-export const OBJECT_CALLS_LEAST = 5
+export const OBJECT_CALLS_MIN = 5
 /** The same for a class. One bad object makes at most a quarter of these calls before its own breaker opens. */
-export const CLASS_CALLS_LEAST = 20
+export const CLASS_CALLS_MIN = 20
 /** A breaker opens if this share of its calls is bad. */
 export const BREAKER_BAD_SHARE = 0.5
 /** How long a breaker stays open at first. An object that moved answers again by then. */
 export const BREAKER_OPEN_MS = 1_000
 /** The time doubles with each failed probe, up to this. So a healthy dependency is used again within 30 s. */
-export const BREAKER_OPEN_MOST_MS = 30_000
+export const BREAKER_OPEN_MAX_MS = 30_000
 /** Number of good probes in a row that close a breaker. Each probe is a real request of a user. */
 export const BREAKER_SUCCESSES = 2
 /** Objects with a breaker of their own, for each class and isolate. Each takes about 1 KiB. Above: the oldest breaker is deleted. */

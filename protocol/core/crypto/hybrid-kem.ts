@@ -20,7 +20,7 @@ interface Lattice {
   encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
 }
 
-export function noblesLattice(random: (length: number) => Uint8Array): Lattice {
+export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
   return {
     keyPair: async (seed) => {
       const { publicKey, secretKey } = lattice.keyPair(seed)

@@ -15,6 +15,6 @@ export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
     () => [false],
   )
   if (right.includes(false))
-    throw new CryptoError('this platform has no SHA-256 and ML-DSA-65 of its own that answer rightly')
+    throw new CryptoError('this platform has no working native SHA-256 and ML-DSA-65')
   return suite
 }

@@ -1,6 +1,6 @@
 // Chooses the implementation of each algorithm: the platform's if it has one, else JavaScript.
 
-import { mixedKem, nativeLattice, noblesLattice, pureKem } from './hybrid-kem.ts'
+import { mixedKem, nativeLattice, nobleLattice, pureKem } from './hybrid-kem.ts'
 import { pureAead, pureHash, pureSignatures } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import type { Backend, Kem, Suite } from './suite.ts'
@@ -78,6 +78,6 @@ async function chooseKem(
   if (part !== undefined) return { part, backend: 'native' }
   const mixed =
     (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, nativeLattice(subtle)), makeKey)) ??
-    (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, noblesLattice(random)), makeKey))
+    (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, nobleLattice(random)), makeKey))
   return mixed === undefined ? { part: pureKem(random), backend: 'pure' } : { part: mixed, backend: 'mixed' }
 }

@@ -12,12 +12,12 @@ import type { Machine, Random } from '../machine-interface.ts'
 import {
   EDGE_DOUBT_MS,
   EDGE_FAILURES_MAX,
-  EDGE_PAUSE_LEAST_MS,
-  EDGE_PAUSE_MOST_MS,
+  EDGE_PAUSE_MAX_MS,
+  EDGE_PAUSE_MIN_MS,
   EDGE_RELAPSE_MS,
   EDGE_RETURN_MS,
   EDGE_RETURN_SPREAD_MS,
-  EDGE_STEADY_MOST_MS,
+  EDGE_STEADY_MAX_MS,
   EDGE_STEADY_MS,
   EDGE_SUCCESSES,
 } from './limits.ts'
@@ -46,7 +46,7 @@ export type FailoverEffect =
   /** Test whether the edge answers. `looked` is the result. */
   { readonly kind: 'test'; readonly edge: number } | { readonly kind: 'use'; readonly edge: number }
 
-export interface EdgesConfig {
+export interface FailoverConfig {
   /** True for each edge that the application did not name. They are used when no other one works. */
   readonly learnt: readonly boolean[]
   readonly random: Random
@@ -86,7 +86,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #current = 0
   #effects: FailoverEffect[] = []
 
-  constructor({ learnt, random, phaseMs }: EdgesConfig) {
+  constructor({ learnt, random, phaseMs }: FailoverConfig) {
     this.#edges = learnt.map((learnt, rank) => watched(learnt, rank))
     this.#random = random
     this.#phaseMs = phaseMs
@@ -158,7 +158,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       return
     }
     if (index === this.#current || index > this.#edges.length)
-      throw new RangeError(`an edge is not learnt in the place ${index}`)
+      throw new RangeError(`cannot add a learnt edge at index ${index}`)
     const edge = watched(true, rank)
     this.#edges[index] = edge
     if (isUsable(this.#at(this.#current))) return
@@ -238,11 +238,11 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #fail(edge: Watched, nowMs: number): void {
     // The edge failed soon after the client returned. So the next return is later.
     if (isUsable(edge) && nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS)
-      edge.steadyMs = Math.min(EDGE_STEADY_MOST_MS, edge.steadyMs * 4)
+      edge.steadyMs = Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4)
     edge.state = 'failed'
     edge.returnAtMs = NEVER
     edge.refusals = 0
-    const pauseMs = Math.min(EDGE_PAUSE_MOST_MS, EDGE_PAUSE_LEAST_MS * 2 ** edge.pauses++)
+    const pauseMs = Math.min(EDGE_PAUSE_MAX_MS, EDGE_PAUSE_MIN_MS * 2 ** edge.pauses++)
     edge.testAtMs = nowMs + pauseMs * (0.5 + this.#random() / 2)
     if (edge !== this.#at(this.#current)) return
     const next = this.#best(this.#current)

@@ -10,11 +10,11 @@ import type { Role } from '../crypto/handshake/session.ts'
 import type { Machine } from '../machine-interface.ts'
 import { equalBytes } from '../wire/bytes.ts'
 import { KEYING_CROSSED_TRIES, KEYING_DIAL_TRIES, KEYING_STRANDED_MS, SESSION_LIFE_MS } from './limits.ts'
-import { isDue, PathKeys, type Sender, type Session } from './path-keys.ts'
+import { isDue, PathKeys, type ResendingTask, type SessionState } from './path-keys.ts'
 import type { KeyExchangeConfig, KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
 /** A handshake that we started. */
-interface Dial extends Sender {
+interface Dial extends ResendingTask {
   readonly path: number
 }
 
@@ -26,7 +26,7 @@ interface Answer extends Dial {
 export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchangeEffect> {
   readonly #config: KeyExchangeConfig
   readonly #paths: PathKeys
-  #session: Session | undefined
+  #session: SessionState | undefined
   #dial: Dial | undefined
   #answer: Answer | undefined
   /** The handshake that made the session. It is kept until the peer has M3 for sure. */

@@ -5,7 +5,7 @@ import type { PathName } from '../path.ts'
 import { KEYING_JOIN_TRIES, KEYING_RESEND_MAX_MS, KEYING_RESEND_MS } from './limits.ts'
 import type { KeyExchangeEffect, TaskResult } from './types.ts'
 
-export interface Session {
+export interface SessionState {
   /** The task that made it. */
   readonly id: number
   readonly role: Role
@@ -15,7 +15,7 @@ export interface Session {
 }
 
 /** A task whose message is sent again until an answer comes. */
-export interface Sender {
+export interface ResendingTask {
   readonly task: number
   /** Undefined while the message is being made. */
   message?: Uint8Array
@@ -30,7 +30,7 @@ export interface PathState {
   attached: boolean
   /** Records may be sent. */
   open: boolean
-  join: Sender | undefined
+  join: ResendingTask | undefined
 }
 
 /** Functions of the key exchange machine. */
@@ -40,7 +40,7 @@ export interface PathKeysOwner {
 }
 
 /** The session cannot be joined any more. A new handshake is needed. */
-export type Outcome = 'lost' | undefined
+export type SessionOutcome = 'lost' | undefined
 
 export class PathKeys {
   readonly #owner: PathKeysOwner
@@ -96,7 +96,7 @@ export class PathKeys {
   }
 
   /** Moves all paths to a new session. */
-  adopt(session: Session): void {
+  adopt(session: SessionState): void {
     // Joins that are still being checked are of the old session. Their numbers must not be taken for numbers of the new one.
     for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
     this.#accepting.clear()
@@ -122,7 +122,7 @@ export class PathKeys {
   }
 
   /** The session's initiator joins every direct connection, and one relay path. */
-  joinAll({ role, id: session }: Session): void {
+  joinAll({ role, id: session }: SessionState): void {
     if (role !== 'initiator') return
     const paths = [...this.#paths.values()].reverse()
     let isRelayed = paths.some(({ via, attached, join }) => via === 'relay' && (attached || join))
@@ -140,7 +140,7 @@ export class PathKeys {
     type: 'join' | 'accept',
     path: PathState,
     bytes: Uint8Array,
-    session: Session | undefined,
+    session: SessionState | undefined,
   ): boolean {
     if (type === 'accept') {
       if (path.join !== undefined) this.#owner.emit({ kind: 'feed', task: path.join.task, bytes })
@@ -154,7 +154,7 @@ export class PathKeys {
     return true
   }
 
-  result(task: number, result: TaskResult, session: Session | undefined, nowMs: number): Outcome {
+  result(task: number, result: TaskResult, session: SessionState | undefined, nowMs: number): SessionOutcome {
     const accepted = this.#accepting.get(task)
     if (accepted !== undefined) {
       this.#accepted(task, accepted, result, session)
@@ -164,14 +164,14 @@ export class PathKeys {
     return path?.join === undefined ? undefined : this.#joined(path, path.join, result, session, nowMs)
   }
 
-  wake(nowMs: number): Outcome {
-    let outcome: Outcome
+  wake(nowMs: number): SessionOutcome {
+    let outcome: SessionOutcome
     for (const path of [...this.#paths.values()])
       if (isDue(path.join, nowMs)) outcome = this.#joinAgain(path, path.join, nowMs) ?? outcome
     return outcome
   }
 
-  send(sender: Sender, path: number, message: Uint8Array, nowMs: number, isSent = false): void {
+  send(sender: ResendingTask, path: number, message: Uint8Array, nowMs: number, isSent = false): void {
     sender.message = message
     sender.dueAtMs = nowMs + Math.min(KEYING_RESEND_MAX_MS, KEYING_RESEND_MS * 2 ** sender.tries)
     sender.tries++
@@ -180,11 +180,11 @@ export class PathKeys {
 
   #joined(
     path: PathState,
-    join: Sender,
+    join: ResendingTask,
     result: TaskResult,
-    session: Session | undefined,
+    session: SessionState | undefined,
     nowMs: number,
-  ): Outcome {
+  ): SessionOutcome {
     if (result.kind === 'send') {
       this.send(join, path.id, result.bytes, nowMs)
     } else if (result.kind === 'joined' && session !== undefined) {
@@ -198,7 +198,7 @@ export class PathKeys {
     return undefined
   }
 
-  #accepted(task: number, id: number, result: TaskResult, session: Session | undefined): void {
+  #accepted(task: number, id: number, result: TaskResult, session: SessionState | undefined): void {
     this.#accepting.delete(task)
     this.#owner.emit({ kind: 'end', task })
     const path = this.#paths.get(id)
@@ -211,7 +211,7 @@ export class PathKeys {
     if (path.via === 'relay') this.open(path, false)
   }
 
-  #joinAgain(path: PathState, join: Sender, nowMs: number): Outcome {
+  #joinAgain(path: PathState, join: ResendingTask, nowMs: number): SessionOutcome {
     if (join.message === undefined) return undefined
     if (join.tries < KEYING_JOIN_TRIES) {
       this.send(join, path.id, join.message, nowMs)
@@ -228,7 +228,7 @@ export class PathKeys {
     this.#owner.emit({ kind: 'giveUp', path: path.id })
   }
 
-  #attach(path: PathState, session: Session, number: number): void {
+  #attach(path: PathState, session: SessionState, number: number): void {
     if (path.attached) this.detach(path)
     path.attached = true
     this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, number })
@@ -240,6 +240,6 @@ export class PathKeys {
   }
 }
 
-export function isDue(sender: Sender | undefined, nowMs: number): sender is Sender {
+export function isDue(sender: ResendingTask | undefined, nowMs: number): sender is ResendingTask {
   return sender?.dueAtMs !== undefined && nowMs >= sender.dueAtMs
 }

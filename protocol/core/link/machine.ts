@@ -24,7 +24,7 @@ import {
   STREAMS_ACK_SPACING_MS,
 } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
-import { type Held, ReceivingLane } from './receiver.ts'
+import { ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
@@ -97,7 +97,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #epoch: number
   readonly #sending = perLane((lane) => new SendingLane(lane))
   #receiving: Receiving | undefined
-  readonly #held = perLane((): Held => ({ bytes: 0 }))
+  readonly #held = perLane((): UnreadBytes => ({ bytes: 0 }))
   /** Undefined until there is a direct path. */
   #direct: PathHealth | undefined
   #relayUp = false

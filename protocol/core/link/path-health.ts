@@ -5,7 +5,7 @@ import {
   PATH_PING_MS,
   PATH_PROVING_MAX_MS,
   PATH_PROVING_MS,
-  PATH_SILENCE_LEAST_MS,
+  PATH_SILENCE_MIN_MS,
   PATH_SILENCE_MS,
   PATH_STEADY_MS,
 } from './limits.ts'
@@ -150,14 +150,14 @@ export class PathHealth {
   #suspectAtMs(): number {
     if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY
     const usualMs = 4 * (this.#roundTripMs ?? PATH_SILENCE_MS) + 4 * this.#jitterMs
-    const patienceMs = Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_LEAST_MS, usualMs))
+    const patienceMs = Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs))
     const silentMs = Math.max(this.#owedSinceMs, this.#heardAtMs) + patienceMs
     return Math.min(silentMs, this.#owedSinceMs + 3 * PATH_SILENCE_MS)
   }
 
   #nextPingMs(): number {
     const { kind } = this.#state
-    if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_LEAST_MS
+    if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
     return Math.max(this.#heardAtMs, this.#pingedAtMs) + PATH_PING_MS
   }
 }

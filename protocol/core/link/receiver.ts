@@ -15,23 +15,23 @@ const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /** Bytes that the application has not consumed. They count over all epochs, or each new one would bring a new window. */
-export interface Held {
+export interface UnreadBytes {
   bytes: number
 }
 
-export type Taken = { readonly messages: Uint8Array[]; readonly drop?: DropReason }
+export type ReceiveResult = { readonly messages: Uint8Array[]; readonly drop?: DropReason }
 
 export class ReceivingLane {
   /** Bytes accepted since the last acknowledgement. */
   unacknowledgedBytes = 0
-  readonly #held: Held
+  readonly #held: UnreadBytes
   #next: number
   readonly #early = new Map<number, LinkDataFrame>()
   #earlyBytes = 0
   #pieces: Uint8Array[] = []
   #piecesBytes = 0
 
-  constructor(base: number, held: Held) {
+  constructor(base: number, held: UnreadBytes) {
     this.#next = base
     this.#held = held
   }
@@ -44,7 +44,7 @@ export class ReceivingLane {
     return Math.max(0, LINK_WINDOW_BYTES - this.#held.bytes - this.#earlyBytes)
   }
 
-  take(frame: LinkDataFrame): Taken {
+  take(frame: LinkDataFrame): ReceiveResult {
     if (frame.base > this.#next) this.#skipTo(frame.base)
     if (frame.seq < this.#next || this.#early.has(frame.seq)) return { messages: [], drop: 'duplicate' }
     const ahead = frame.seq - this.#next // The missing fragment is always accepted.

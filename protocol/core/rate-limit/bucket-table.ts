@@ -1,6 +1,6 @@
 // Token buckets by name, such as one for each address. The table has a maximum size, so a flood with many names cannot fill the memory.
 
-import { FULL, type Rate, type Taken, take } from './token-bucket.ts'
+import { FULL, type Rate, type TakeResult, take } from './token-bucket.ts'
 
 export class BucketTable {
   readonly #most: number
@@ -16,7 +16,7 @@ export class BucketTable {
   }
 
   /** `share`: only this part of the burst can be used. Urgent requests can use the rest. */
-  take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): Taken {
+  take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
     const taken = take(this.#paidUntilMs.get(name) ?? FULL, { perSecond, burst: burst * share }, cost, nowMs)
     if (!taken.ok) return taken
     this.#paidUntilMs.delete(name)

@@ -12,5 +12,5 @@ export const RECONNECT_MAX_MS = 15_000
 /** The doubling ends after the socket lived this long. So an edge that accepts and drops sockets is not flooded. */
 export const STEADY_MS = 5_000
 /** The edge may choose a ping period between these. */
-export const KEEP_ALIVE_LEAST_MS = 100
-export const KEEP_ALIVE_MOST_MS = 60_000
+export const KEEP_ALIVE_MIN_MS = 100
+export const KEEP_ALIVE_MAX_MS = 60_000

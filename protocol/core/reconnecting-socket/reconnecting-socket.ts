@@ -15,8 +15,8 @@ import {
 } from '../wire/frame-registry.ts'
 import {
   JOIN_TIMEOUT_MS,
-  KEEP_ALIVE_LEAST_MS,
-  KEEP_ALIVE_MOST_MS,
+  KEEP_ALIVE_MAX_MS,
+  KEEP_ALIVE_MIN_MS,
   PONG_SUSPECT_MS,
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
@@ -192,7 +192,7 @@ export class ReconnectingSocket {
   /** The edge accepted the socket, and wants a ping this often. */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
-    this.#keepAliveMs = Math.min(KEEP_ALIVE_MOST_MS, Math.max(KEEP_ALIVE_LEAST_MS, keepAliveMs))
+    this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
     this.#joinedAtMs = nowMs
     // Pings are spread over their period, so that an edge that restarted is not pinged by all at once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()

@@ -5,7 +5,7 @@ export const JOIN_WITHIN_MS = 30_000
 /** The longest timeout that `join` and `connect` accept. Above: RangeError. */
 export const TIMEOUT_MAX_MS = 600_000
 /** The longest wait that a refusal can ask for. */
-export const RETRY_AFTER_MOST_MS = 60_000
+export const RETRY_AFTER_MAX_MS = 60_000
 /**
  * After a reconnect, members that are missing in the new roster may still be reconnecting. They count as gone after this time. It is longer
  * than the longest wait between two attempts (15 s).

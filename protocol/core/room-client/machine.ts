@@ -14,16 +14,16 @@ import { equalBytes, WireError } from '../wire/bytes.ts'
 import { encode, relayInPlace, tryDecode } from '../wire/codec.ts'
 import { WIRE_VERSION } from '../wire/frame-registry.ts'
 import type { Frame, JoinFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
-import { ABSENCE_MS, BROADCAST_HOLD_MS, RETRY_AFTER_MOST_MS, ROSTER_GRACE_MS } from './limits.ts'
+import { ABSENCE_MS, BROADCAST_HOLD_MS, RETRY_AFTER_MAX_MS, ROSTER_GRACE_MS } from './limits.ts'
 import { onDuty, windowOf } from './presence-check.ts'
 import { Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
-import type { EndReason, MembershipConfig, MembershipEffect, MembershipInput } from './types.ts'
+import type { EndReason, RoomClientConfig, RoomClientEffect, RoomClientInput } from './types.ts'
 
-export class MembershipMachine implements Machine<MembershipInput, MembershipEffect> {
+export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster = new Roster()
   readonly outgoing = new SendQueue()
-  readonly #config: MembershipConfig
+  readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
   #metadata: Uint8Array
   /** The metadata in our last join. It may have changed since. */
@@ -35,9 +35,9 @@ export class MembershipMachine implements Machine<MembershipInput, MembershipEff
   #sweptWindow = 0
   #broadcastHoldUntilMs = 0
   #unreported = 0
-  #effects: MembershipEffect[] = []
+  #effects: RoomClientEffect[] = []
 
-  constructor(config: MembershipConfig) {
+  constructor(config: RoomClientConfig) {
     this.#config = config
     this.#metadata = config.metadata
     this.#joinedMetadata = config.metadata
@@ -76,13 +76,13 @@ export class MembershipMachine implements Machine<MembershipInput, MembershipEff
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
 
-  receive(input: MembershipInput, nowMs: number): readonly MembershipEffect[] {
+  receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
     this.#effects = []
     if (this.state !== 'ended') this.#receive(input, nowMs)
     return this.#effects
   }
 
-  #receive(input: MembershipInput, nowMs: number): void {
+  #receive(input: RoomClientInput, nowMs: number): void {
     switch (input.kind) {
       case 'socketMessage':
         return this.#message(input.socket, input.bytes, nowMs)
@@ -264,7 +264,7 @@ export class MembershipMachine implements Machine<MembershipInput, MembershipEff
   }
 
   #pause(retryAfterMs: number, nowMs: number): void {
-    this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MOST_MS))
+    this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
   }
 
   #flush(nowMs: number): void {
@@ -278,7 +278,7 @@ export class MembershipMachine implements Machine<MembershipInput, MembershipEff
     }
   }
 
-  #emit(effect: MembershipEffect): void {
+  #emit(effect: RoomClientEffect): void {
     this.#effects.push(effect)
   }
 }

@@ -6,7 +6,7 @@ import type { SocketEffect, SocketEnd, SocketInput } from '../reconnecting-socke
 import type { JoinFrame } from '../wire/frames.ts'
 import type { KnownMember, RosterChange } from './roster.ts'
 
-export interface MembershipConfig {
+export interface RoomClientConfig {
   readonly peer: Uint8Array
   readonly session: Uint8Array
   /** Proves our session to the edge. Members see only the session. */
@@ -17,7 +17,7 @@ export interface MembershipConfig {
   readonly firstJoinWithinMs: number
 }
 
-export type MembershipInput =
+export type RoomClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
   /** Relays bytes to a member. The machine keeps them, and writes over the `PAYLOAD_AT` bytes before them in their buffer. */
@@ -35,7 +35,7 @@ export type MembershipInput =
   | { readonly kind: 'wake' }
   | { readonly kind: 'leave' }
 
-export type MembershipEffect =
+export type RoomClientEffect =
   | SocketEffect
   /** The new pass that the machine asked for. */
   | { readonly kind: 'passRenewed'; readonly pass: string }

@@ -52,7 +52,7 @@ export interface StreamsMessage {
 export const DATA_HEADER_BYTES = 7
 export const END_BYTES = 5
 
-export function writeHeader(from: number, to: number, writer: Writer): void {
+export function writeStreamsHeader(from: number, to: number, writer: Writer): void {
   writer.u32(from).u32(to)
 }
 
@@ -61,7 +61,7 @@ export function writeDataHeader(stream: number, length: number, writer: Writer):
   writer.u8(STREAM_FRAME.data).u32(stream).u16(length)
 }
 
-export function writeFrame(frame: StreamFrame, to: Writer): void {
+export function writeStreamFrame(frame: StreamFrame, to: Writer): void {
   to.u8(STREAM_FRAME[frame.kind])
   switch (frame.kind) {
     case 'open': {

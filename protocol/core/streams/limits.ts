@@ -10,9 +10,9 @@ import { KIB, MIB } from '../units.ts'
  */
 export const STREAMS_MAX = 8_192
 /** The first window of a stream. Enough for a request without a round trip. */
-export const STREAM_WINDOW_LEAST_BYTES = 8 * KIB
+export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /** The largest window of a stream: as large as the lane's, so that one stream can use the whole lane. */
-export const STREAM_WINDOW_MOST_BYTES = LINK_WINDOW_BYTES
+export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
 /** The window grows eightfold: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream has its full speed after three round trips. */
 export const STREAM_WINDOW_GROWTH = 8
 /** How much all windows of a link can grow together. Above: windows keep their size. */

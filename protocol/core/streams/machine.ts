@@ -327,7 +327,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       const made = this.#make.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
       if (made === undefined) return
       this.#helloDue = false
-      const { message, ends, drained, told } = made
+      const { message, ends, drained, maybeEnded } = made
       if (message.length === STREAMS_MESSAGE_BYTES_MAX) this.wakeAtMs = nowMs + 1
       const token = ++this.#tokens
       this.#unsettled.set(token, { bytes: message.length, ends })
@@ -335,7 +335,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#do({ kind: 'send', token, message })
       for (const stream of ends) this.#closing.add(stream)
       for (const stream of drained) this.#do({ kind: 'drained', stream })
-      for (const stream of told) this.#forgetIfOver(stream)
+      for (const stream of maybeEnded) this.#forgetIfOver(stream)
     }
   }
 

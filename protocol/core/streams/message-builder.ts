@@ -9,8 +9,8 @@ import {
   END_BYTES,
   type StreamFrame,
   writeDataHeader,
-  writeFrame,
-  writeHeader,
+  writeStreamFrame,
+  writeStreamsHeader,
 } from './frames.ts'
 import { STREAM_LABEL_BYTES_MAX, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
@@ -18,28 +18,28 @@ import type { Stream } from './stream.ts'
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
 /** The longest control frames of one stream: its opening, and three frames of nine bytes. */
-const TOLD_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27
+const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
 /** Ended streams that can stay in a queue before it is cleaned up. */
 const GONE_MAX = 1_024
 /** First buffer size of a message without data. It grows if needed. */
 const SMALL_BYTES = 256
 
-export interface Made {
+export interface BuiltMessage {
   readonly message: Uint8Array
   /** Streams whose `end` is in the message. */
   readonly ends: readonly number[]
   /** Streams that were full and can be written to again. */
   readonly drained: readonly number[]
   /** Streams that may have ended. */
-  readonly told: readonly Stream[]
+  readonly maybeEnded: readonly Stream[]
 }
 
-interface Making extends Omit<Made, 'message'> {
+interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
   readonly ends: number[]
   readonly drained: number[]
-  readonly told: Stream[]
+  readonly maybeEnded: Stream[]
 }
 
 export class MessageBuilder {
@@ -84,48 +84,48 @@ export class MessageBuilder {
    * Returns the next message, if there is anything to send. `patient`: less than a message of one stream may wait for more. `evenEmpty`:
    * sends the header alone if needed.
    */
-  next(from: number, to: number, how: { patient: boolean; evenEmpty: boolean }): Made | undefined {
+  next(from: number, to: number, how: { patient: boolean; evenEmpty: boolean }): BuiltMessage | undefined {
     const head = this.#ring.at(0)
     const waits = how.patient && this.#mayWait()
     const isLarge = !waits && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
-    const making: Making = { writer, ends: [], drained: [], told: [] }
-    writeHeader(from, to, writer)
-    if (this.over !== undefined) writeFrame(this.over, writer)
+    const draft: Draft = { writer, ends: [], drained: [], maybeEnded: [] }
+    writeStreamsHeader(from, to, writer)
+    if (this.over !== undefined) writeStreamFrame(this.over, writer)
     this.over = undefined
-    this.#writeRefusals(making)
-    if (this.#writeTold(making) && !waits) this.#writeTurns(making)
+    this.#writeRefusals(draft)
+    if (this.#writeControlFrames(draft) && !waits) this.#writeTurns(draft)
     if (writer.length === HEADER_BYTES && !how.evenEmpty) return undefined
-    return { ...making, message: writer.done() }
+    return { ...draft, message: writer.done() }
   }
 
-  #writeRefusals({ writer }: Making): void {
+  #writeRefusals({ writer }: Draft): void {
     while (STREAMS_MESSAGE_BYTES_MAX - writer.length >= REFUSE_BYTES) {
       const refusal = this.refusals.shift()
       if (refusal === undefined) return
-      writeFrame({ kind: 'refuse', stream: refusal.id, reason: refusal.reason }, writer)
+      writeStreamFrame({ kind: 'refuse', stream: refusal.id, reason: refusal.reason }, writer)
     }
   }
 
   /** Returns false if a frame did not fit. Then no data follows, because the opening of a stream must come first. */
-  #writeTold({ writer, told }: Making): boolean {
+  #writeControlFrames({ writer, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
-      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < TOLD_BYTES_MAX) return false
+      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false
       this.#urgent.shift()
       stream.urgent = false
       if (stream.gone) continue
       this.#tellAll(stream, writer)
-      told.push(stream)
+      maybeEnded.push(stream)
     }
     return true
   }
 
   #tellAll(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
-    if (openDue !== undefined) writeFrame({ kind: 'open', stream: id, label: openDue }, writer)
-    if (resetDue !== undefined) writeFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
-    if (stopDue !== undefined) writeFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
-    if (stream.windowDue) writeFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
+    if (openDue !== undefined) writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
+    if (resetDue !== undefined) writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
+    if (stopDue !== undefined) writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
+    if (stream.windowDue) writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
     stream.openDue = stream.resetDue = stream.stopDue = undefined
     stream.windowDue = false
   }
@@ -136,9 +136,9 @@ export class MessageBuilder {
     return head.pendingBytes < TURN_BYTES && !head.full && !head.endReady
   }
 
-  #writeTurns(making: Making): void {
+  #writeTurns(draft: Draft): void {
     for (let stream = this.#ring.at(0); stream !== undefined; stream = this.#ring.at(0)) {
-      if (!stream.gone && !this.#writeTurn(stream, making)) return
+      if (!stream.gone && !this.#writeTurn(stream, draft)) return
       this.#ring.shift()
       stream.ringed = false
       stream.turnBytes = 0
@@ -147,7 +147,7 @@ export class MessageBuilder {
   }
 
   /** Returns false if the message is full. The turn goes on in the next one. */
-  #writeTurn(stream: Stream, { writer, ends, drained, told }: Making): boolean {
+  #writeTurn(stream: Stream, { writer, ends, drained, maybeEnded }: Draft): boolean {
     if (stream.turnBytes === 0) stream.turnBytes = TURN_BYTES
     const space = STREAMS_MESSAGE_BYTES_MAX - writer.length - DATA_HEADER_BYTES
     if (space <= 0) return false
@@ -161,10 +161,10 @@ export class MessageBuilder {
     }
     if (stream.endReady) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < END_BYTES) return false
-      writeFrame({ kind: 'end', stream: stream.id }, writer)
+      writeStreamFrame({ kind: 'end', stream: stream.id }, writer)
       stream.sending = 'done'
       ends.push(stream.id)
-      told.push(stream)
+      maybeEnded.push(stream)
       return true
     }
     return stream.sendableBytes === 0 || stream.turnBytes === 0

@@ -4,14 +4,14 @@ import { Queue } from '../queue.ts'
 import type { Writer } from '../wire/bytes.ts'
 import {
   STREAM_PENDING_BYTES_MAX,
+  STREAM_WINDOW_BYTES_MAX,
+  STREAM_WINDOW_BYTES_MIN,
   STREAM_WINDOW_GROWTH,
-  STREAM_WINDOW_LEAST_BYTES,
-  STREAM_WINDOW_MOST_BYTES,
 } from './limits.ts'
 
 /** Bytes that each piece counts more than it has, so that a million tiny writes do not fit either. */
 const PIECE_BYTES = 64
-const CREDIT_MOST_BYTES = 2 ** 32 - 1
+const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
 /** How much the windows of a link can still grow. */
 export interface GrowthPool {
@@ -44,12 +44,12 @@ export class Stream {
   /** Bytes of the first piece that were sent already. */
   #taken = 0
   #pendingBytes = 0
-  #creditBytes = STREAM_WINDOW_LEAST_BYTES
+  #creditBytes = STREAM_WINDOW_BYTES_MIN
 
   readonly #pool: GrowthPool
-  #windowBytes = STREAM_WINDOW_LEAST_BYTES
+  #windowBytes = STREAM_WINDOW_BYTES_MIN
   /** Bytes that the peer may still send. */
-  #remainingBytes = STREAM_WINDOW_LEAST_BYTES
+  #remainingBytes = STREAM_WINDOW_BYTES_MIN
   #unreadBytes = 0
 
   constructor(id: number, mine: boolean, pool: GrowthPool) {
@@ -88,7 +88,7 @@ export class Stream {
   }
 
   credit(moreBytes: number): void {
-    this.#creditBytes = Math.min(CREDIT_MOST_BYTES, this.#creditBytes + moreBytes)
+    this.#creditBytes = Math.min(CREDIT_BYTES_MAX, this.#creditBytes + moreBytes)
   }
 
   /** Writes the next bytes into a message, at most `sendableBytes`. */
@@ -137,7 +137,7 @@ export class Stream {
 
   /** Returns how many more bytes the peer may send. Grows the window if it was used. */
   grant(): number {
-    const grown = Math.min(STREAM_WINDOW_MOST_BYTES, this.#windowBytes * STREAM_WINDOW_GROWTH)
+    const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
     const growth = Math.min(grown - this.#windowBytes, this.#pool.bytes)
     this.#windowBytes += growth
     this.#pool.bytes -= growth
@@ -155,8 +155,8 @@ export class Stream {
 
   /** Returns what its window had grown by to the other streams. */
   release(): void {
-    this.#pool.bytes += this.#windowBytes - STREAM_WINDOW_LEAST_BYTES
-    this.#windowBytes = STREAM_WINDOW_LEAST_BYTES
+    this.#pool.bytes += this.#windowBytes - STREAM_WINDOW_BYTES_MIN
+    this.#windowBytes = STREAM_WINDOW_BYTES_MIN
   }
 
   get #grantableBytes(): number {

@@ -94,7 +94,7 @@ export interface Tree {
 
 /** Builds the tree of one or more keys. Each has 32 bytes. */
 export function treeOf(keys: readonly Uint8Array[]): Tree {
-  if (keys.length === 0) throw new RangeError('a tree has a leaf')
+  if (keys.length === 0) throw new RangeError('a tree needs at least one leaf')
   const hash = sharedHash()
   const levels = [keys.map((key) => hash.leaf(wordsOf(key)))]
   for (let level = levels[0] as Int32Array[]; level.length > 1; levels.push(level)) {

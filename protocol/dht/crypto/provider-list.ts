@@ -19,7 +19,7 @@ import {
 import type { DhtRefusal, ProvidedHead, ProvidedKey, Verified } from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { isInTree, treeOf } from './merkle-tree.ts'
-import type { Checking } from './record-signature.ts'
+import type { VerifyingSuite } from './record-signature.ts'
 import { isLasting, isTimely } from './validity.ts'
 
 /** A head with the fields that prove which keys belong to it. */
@@ -28,7 +28,7 @@ export interface ProvidedTree extends ProvidedHead {
   readonly root: Uint8Array
 }
 
-export interface Providing {
+export interface ProviderListOptions {
   readonly ttlSeconds: number
   readonly region: string
   readonly createdMs: number
@@ -38,7 +38,7 @@ export interface Providing {
 export async function signProvided(
   { key }: Identity,
   keys: readonly Uint8Array[],
-  providing: Providing,
+  providing: ProviderListOptions,
 ): Promise<Uint8Array> {
   const sorted = [...keys].sort(compareBytes)
   if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX)
@@ -46,9 +46,9 @@ export async function signProvided(
   if (sorted.some(({ length }) => length !== SIZES.hash))
     throw new RangeError(`a key has ${SIZES.hash} bytes`)
   if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0))
-    throw new RangeError('a key is provided once')
+    throw new RangeError('the provided keys must be distinct')
   if (!isLasting('provided', providing.ttlSeconds))
-    throw new RangeError('nothing is provided for such a time')
+    throw new RangeError('the lifetime of the provider list is out of range')
   const { root } = treeOf(sorted)
   const covered = coveredProvided({ ...providing, count: sorted.length, root }, key.publicKey)
   const head = encodeHead(covered, await key.sign(SIGN_LIST, covered))
@@ -66,7 +66,7 @@ export interface VerifiedList {
  * elsewhere as much as the tree.
  */
 export async function verifyProvided(
-  suite: Checking,
+  suite: VerifyingSuite,
   bytes: Uint8Array,
   nowMs: number,
 ): Promise<VerifiedList | DhtRefusal> {
@@ -82,7 +82,7 @@ export async function verifyProvided(
 
 /** Verifies a head. A reader does this once for all keys of the head. */
 export async function verifyProvidedHead(
-  suite: Checking,
+  suite: VerifyingSuite,
   bytes: Uint8Array,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
@@ -98,7 +98,7 @@ export function isProvided(head: Verified<ProvidedTree>, { key, index, path }: P
 
 /** Verifies a head, and that the key belongs to it. */
 export async function verifyProvidedKey(
-  suite: Checking,
+  suite: VerifyingSuite,
   head: Uint8Array,
   provided: ProvidedKey,
   nowMs: number,
@@ -109,7 +109,7 @@ export async function verifyProvidedKey(
 }
 
 async function proveHead(
-  { hash, signatures }: Checking,
+  { hash, signatures }: VerifyingSuite,
   { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ReadHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {

@@ -15,7 +15,7 @@ import { SIGN_RECORD } from './labels.ts'
 import { ipnsKey, nameKey } from './record-keys.ts'
 import { isLasting, isTimely } from './validity.ts'
 
-export type Checking = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
+export type VerifyingSuite = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
 /** A record that passed all checks but that of its signature. */
 export interface CheckedRecord {
@@ -30,14 +30,15 @@ export type NewRecord = Omit<SignedTerms, 'salt'> & { readonly salt?: Uint8Array
 
 /** Throws RangeError if the record would be refused at any time. */
 export async function signRecord(
-  { hash }: Pick<Checking, 'hash'>,
+  { hash }: Pick<VerifyingSuite, 'hash'>,
   { key, id }: Identity,
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
   const terms = { ...record, salt: record.salt ?? NO_SALT }
-  if (!isLasting(terms.kind, terms.ttlSeconds)) throw new RangeError(`a ${terms.kind} lasts no such time`)
+  if (!isLasting(terms.kind, terms.ttlSeconds))
+    throw new RangeError(`the lifetime of the ${terms.kind} is out of range`)
   if (terms.kind === 'announcement' && tryDecodeAnnouncement(terms.value) === undefined)
-    throw new RangeError('an announcement holds what announcement.ts encodes')
+    throw new RangeError('invalid announcement; make it with encodeAnnouncement()')
   const covered = coveredRecord(terms, key.publicKey)
   const bytes = encodeSigned(covered, await key.sign(SIGN_RECORD, covered))
   return (await signedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
@@ -45,7 +46,7 @@ export async function signRecord(
 
 /** Runs all checks of a record that is stored under this key. */
 export async function verifyRecord(
-  suite: Checking,
+  suite: VerifyingSuite,
   bytes: Uint8Array,
   key: Uint8Array,
   nowMs: number,
@@ -76,7 +77,7 @@ export async function checkRecord(
 }
 
 export async function proveRecord(
-  { signatures }: Pick<Checking, 'signatures'>,
+  { signatures }: Pick<VerifyingSuite, 'signatures'>,
   { record, signed }: CheckedRecord,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   const isProved =

@@ -4,7 +4,7 @@ import { equalBytes } from '../../core/wire/bytes.ts'
 import { DHT_CLOSEST_MAX, DHT_PROVIDERS_ANSWERED_MAX } from '../limits.ts'
 import type { DhtQuestion, DhtRefusal, ShardRequest } from '../types.ts'
 import { verifyProvided } from './provider-list.ts'
-import { type Checking, verifyRecord } from './record-signature.ts'
+import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
 /** Returns the shard request of a read, which needs no verification. Returns undefined for a write. */
 export function readingOf(question: DhtQuestion): ShardRequest | undefined {
@@ -25,7 +25,7 @@ export function readingOf(question: DhtQuestion): ShardRequest | undefined {
  * It can announce, and provide keys, only in its own name.
  */
 export async function verifyQuestion(
-  suite: Checking,
+  suite: VerifyingSuite,
   question: DhtQuestion,
   asker: Uint8Array,
   nowMs: number,

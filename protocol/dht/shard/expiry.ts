@@ -8,13 +8,13 @@ import type { ShardStore, SweepCursor } from './types.ts'
 
 const START: SweepCursor = { table: 'records', after: undefined }
 
-export interface Done {
+export interface SweepResult {
   readonly gone: number
   /** The number of remaining rows at the end of a sweep. Undefined before that. */
   readonly counted: number | undefined
 }
 
-export class Sweeping {
+export class ExpirySweeper {
   readonly #store: ShardStore
   readonly #config: ShardConfig
   /** The next page. Undefined between two sweeps. */
@@ -44,7 +44,7 @@ export class Sweeping {
   }
 
   /** Sweeps one page. Throws if the store throws. */
-  next(nowMs: number): Done {
+  next(nowMs: number): SweepResult {
     const cursor = this.#cursor ?? START
     if (cursor === START) {
       this.#counted = 0

@@ -9,13 +9,13 @@
 // 5. The state in memory follows the store. A write that failed has changed neither.
 
 import type { Machine, Random } from '../../core/machine-interface.ts'
-import { DHT_TTL_MS_MOST } from '../limits.ts'
+import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { isRoot, parentOf } from '../shard-name.ts'
 import { movedTo } from '../shard-tree.ts'
 import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
 import type { ShardConfig } from './config.ts'
-import { Sweeping } from './expiry.ts'
+import { ExpirySweeper } from './expiry.ts'
 import {
   SHARD_BITS_MAX,
   SHARD_CALL_REQUESTS_MAX,
@@ -29,7 +29,7 @@ import { Quota } from './quota.ts'
 import { Findings, lookupText, View } from './record-view.ts'
 import { decide, refused } from './request-handler.ts'
 import { SplitNotifier } from './split-notifier.ts'
-import type { Lookup, ParentAnswer, ShardEffect, ShardInput, ShardStore } from './types.ts'
+import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } from './types.ts'
 
 /** State of the parent. `unknown`: not asked yet. `split`: it may have rows. `drained`: it has none left, or there is no parent. */
 type Parent = 'unknown' | 'split' | 'drained'
@@ -37,9 +37,9 @@ type Parent = 'unknown' | 'split' | 'drained'
 interface Held<Origin, Child> {
   readonly of:
     | { readonly kind: 'outside'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
-    | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly Lookup[] }
+    | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
   readonly findings: Findings
-  asked: readonly Lookup[]
+  asked: readonly ShardLookup[]
   rounds: number
 }
 
@@ -61,8 +61,8 @@ export class ShardMachine<Origin, Child>
   readonly #config: ShardConfig
   readonly #selection: ProviderSelection
   readonly #load: Load
-  readonly #sweeping: Sweeping
-  readonly #telling: SplitNotifier
+  readonly #sweeping: ExpirySweeper
+  readonly #notifier: SplitNotifier
   readonly #splits = new Set<string>()
   readonly #held = new Map<number, Held<Origin, Child>>()
   #heldRequests = 0
@@ -85,8 +85,8 @@ export class ShardMachine<Origin, Child>
     this.#config = config
     this.#selection = new ProviderSelection(random)
     this.#load = new Load(config.requests)
-    this.#sweeping = new Sweeping(store, config)
-    this.#telling = new SplitNotifier()
+    this.#sweeping = new ExpirySweeper(store, config)
+    this.#notifier = new SplitNotifier()
     const state = store.state()
     this.#records = state.records
     this.#recordsWritten = state.records
@@ -95,13 +95,13 @@ export class ShardMachine<Origin, Child>
     this.#isDrained = state.isDrained
     for (const { prefix: split, atMs, told } of store.splits()) {
       this.#splits.add(split)
-      if (split === prefix) this.#drainedAtMs = atMs + DHT_TTL_MS_MOST.value
-      if (!told && !isRoot(prefix)) this.#telling.add(split)
+      if (split === prefix) this.#drainedAtMs = atMs + DHT_TTL_MS_MAX.value
+      if (!told && !isRoot(prefix)) this.#notifier.add(split)
     }
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeping.atMs, this.#telling.atMs)
+    const atMs = Math.min(this.#sweeping.atMs, this.#notifier.atMs)
     return atMs === Number.POSITIVE_INFINITY ? undefined : atMs
   }
 
@@ -209,9 +209,9 @@ export class ShardMachine<Origin, Child>
     return new View(this.#store, this.#prefix, findings, this.#parent !== 'drained', nowMs)
   }
 
-  #missing(of: Held<Origin, Child>['of'], view: View): Lookup[] {
+  #missing(of: Held<Origin, Child>['of'], view: View): ShardLookup[] {
     if (of.kind === 'child') return of.lookups.filter((lookup) => view.isMissing(lookup))
-    const missing = new Map<string, Lookup>()
+    const missing = new Map<string, ShardLookup>()
     for (const request of of.requests)
       for (const lookup of view.missingFor(request)) missing.set(lookupText(lookup), lookup)
     return [...missing.values()]
@@ -239,8 +239,8 @@ export class ShardMachine<Origin, Child>
     const together = isWritten ? <T>(work: () => T) => store.atomically(work) : <T>(work: () => T) => work()
     try {
       const answers = together(() => {
-        const desk = { store, books, view, selection: this.#selection, prefix, isFull, nowMs }
-        const decided = requests.map((request) => decide(desk, request))
+        const context = { store, books, view, selection: this.#selection, prefix, isFull, nowMs }
+        const decided = requests.map((request) => decide(context, request))
         books.flush()
         this.#writeRecords(this.#records + books.records)
         return decided
@@ -294,19 +294,19 @@ export class ShardMachine<Origin, Child>
   }
 
   #tell(nowMs: number): void {
-    const prefixes = this.#telling.due(nowMs)
+    const prefixes = this.#notifier.due(nowMs)
     if (prefixes.length > 0) this.#effects.push({ kind: 'tellParent', parent: this.#parentPrefix, prefixes })
   }
 
   #parentTold(prefixes: readonly string[], ok: boolean, nowMs: number): void {
-    if (!ok) return this.#telling.failed(nowMs)
+    if (!ok) return this.#notifier.failed(nowMs)
     this.#change(() =>
       this.#store.atomically(() => {
         for (const split of this.#store.splits())
           if (prefixes.includes(split.prefix)) this.#store.putSplit({ ...split, told: true })
       }),
     )
-    this.#telling.heard(prefixes)
+    this.#notifier.heard(prefixes)
   }
 
   // ---- splits -----------------------------------------------------------------------------------------------
@@ -339,9 +339,9 @@ export class ShardMachine<Origin, Child>
     })
     for (const prefix of fresh) {
       this.#splits.add(prefix)
-      if (!told) this.#telling.add(prefix)
+      if (!told) this.#notifier.add(prefix)
       if (prefix !== this.#prefix) continue
-      this.#drainedAtMs = nowMs + DHT_TTL_MS_MOST.value
+      this.#drainedAtMs = nowMs + DHT_TTL_MS_MAX.value
       // The running sweep may have missed rows that were written before the split. Start again, so that the next count is right.
       this.#sweeping.restart(nowMs)
     }

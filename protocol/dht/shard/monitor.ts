@@ -47,15 +47,15 @@ export class ShardMonitor {
   #countsDueAtMs: number
   #toldAtMs = Number.NEGATIVE_INFINITY
   /** The numbers in the last report. After a restart, they are assumed to have been reported before. */
-  #said: Pick<ShardGauges, 'records' | 'isSplit'>
+  #reported: Pick<ShardGauges, 'records' | 'isSplit'>
   #gets = 0
   #found = 0
   #puts = 0
   #refused = new Map<string, number>()
 
-  constructor(everyMs: number, said: Pick<ShardGauges, 'records' | 'isSplit'>, nowMs: number) {
+  constructor(everyMs: number, reported: Pick<ShardGauges, 'records' | 'isSplit'>, nowMs: number) {
     this.#everyMs = everyMs
-    this.#said = { records: said.records, isSplit: said.isSplit }
+    this.#reported = { records: reported.records, isSplit: reported.isSplit }
     this.#countsDueAtMs = nowMs + Math.min(everyMs, REPORT_AFTER_WAKING_MS)
   }
 
@@ -75,7 +75,7 @@ export class ShardMonitor {
   /** Returns true if a report is due. It is called after each event, so it only compares numbers. */
   tells({ records, isSplit }: Pick<ShardGauges, 'records' | 'isSplit'>, nowMs: number): boolean {
     if (this.#everyMs === 0 || nowMs - this.#toldAtMs < this.#everyMs) return false
-    if (records !== this.#said.records || isSplit !== this.#said.isSplit) return true
+    if (records !== this.#reported.records || isSplit !== this.#reported.isSplit) return true
     return this.#gets + this.#puts > 0 && nowMs >= this.#countsDueAtMs
   }
 
@@ -88,7 +88,7 @@ export class ShardMonitor {
       puts: this.#puts,
       refused: Object.fromEntries(this.#refused),
     }
-    this.#said = { records, isSplit }
+    this.#reported = { records, isSplit }
     this.#toldAtMs = nowMs
     this.#gets = 0
     this.#found = 0

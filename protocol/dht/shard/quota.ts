@@ -5,12 +5,12 @@ import { isSource } from '../client-source.ts'
 import { keyText } from '../shard-name.ts'
 import type { ShardConfig } from './config.ts'
 import { SHARD_NOBODY_SHARES, SHARD_ROW_BYTES } from './limits.ts'
-import type { HeadRow, ShardStore, Usage } from './types.ts'
+import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
 
 interface Account {
   readonly owner: Uint8Array
-  readonly before: Usage
-  usage: Usage
+  readonly before: ShardUsage
+  usage: ShardUsage
 }
 
 interface Uses {

@@ -4,27 +4,27 @@
 import { compareDistance, firstBelow, KEY_BITS, keyBelow, keyText, sharedBits } from '../shard-name.ts'
 import type { Key, ShardRequest } from '../types.ts'
 import { SHARD_CLOSEST_MAX } from './limits.ts'
-import { slotOf } from './row-precedence.ts'
-import type { Finding, HeadRow, Lookup, ProviderRow, RecordRow, ShardStore, Slot } from './types.ts'
+import { slotOfRecord } from './row-precedence.ts'
+import type { Finding, HeadRow, ProviderRow, RecordRow, ShardLookup, ShardStore, Slot } from './types.ts'
 import { SLOTS_OF } from './types.ts'
 
 /** The answers of the parent to lookups. */
 export class Findings {
   readonly #findings = new Map<string, Finding>()
 
-  add(lookups: readonly Lookup[], findings: readonly Finding[]): void {
+  add(lookups: readonly ShardLookup[], findings: readonly Finding[]): void {
     for (const [at, lookup] of lookups.entries()) {
       const finding = findings[at]
       if (finding !== undefined) this.#findings.set(lookupText(lookup), finding)
     }
   }
 
-  get(lookup: Lookup): Finding | undefined {
+  get(lookup: ShardLookup): Finding | undefined {
     return this.#findings.get(lookupText(lookup))
   }
 }
 
-export function lookupText(lookup: Lookup): string {
+export function lookupText(lookup: ShardLookup): string {
   switch (lookup.kind) {
     case 'record':
       return `${lookup.slot}${lookup.withBytes ? '+' : '-'}${keyText(lookup.key)}`
@@ -59,19 +59,19 @@ export class View {
   // ---- lookups at the parent --------------------------------------------------------------------------------
 
   /** Returns the lookups that the parent has not answered yet for this request. */
-  *missingFor(request: ShardRequest): Iterable<Lookup> {
+  *missingFor(request: ShardRequest): Iterable<ShardLookup> {
     if (!this.#hasParent) return
     for (const lookup of this.#lookupsFor(request)) if (this.isMissing(lookup)) yield lookup
   }
 
-  isMissing(lookup: Lookup): boolean {
+  isMissing(lookup: ShardLookup): boolean {
     if (!this.#hasParent || this.#findings.get(lookup) !== undefined) return false
     if (lookup.kind === 'record') return this.ownRecord(lookup.slot, lookup.key) === undefined
     if (lookup.kind === 'provider') return this.ownProvider(lookup.key, lookup.peer) === undefined
     return true
   }
 
-  *#lookupsFor(request: ShardRequest): Iterable<Lookup> {
+  *#lookupsFor(request: ShardRequest): Iterable<ShardLookup> {
     switch (request.kind) {
       case 'get':
         for (const slot of SLOTS_OF[request.of ?? 'any']) {
@@ -80,7 +80,7 @@ export class View {
         }
         return
       case 'put':
-        yield recordLookup(slotOf(request.record), request.record.key)
+        yield recordLookup(slotOfRecord(request.record), request.record.key)
         return
       case 'provide':
         for (const { key } of request.keys) yield { kind: 'provider', key, peer: request.head.peer }
@@ -126,7 +126,7 @@ export class View {
 
   // ---- answers ----------------------------------------------------------------------------------------------
 
-  find(lookup: Lookup): Finding {
+  find(lookup: ShardLookup): Finding {
     switch (lookup.kind) {
       case 'record': {
         const row = this.#record(lookup)
@@ -188,14 +188,14 @@ export class View {
     )
   }
 
-  #record(lookup: Lookup & { readonly kind: 'record' }): RecordRow | undefined {
+  #record(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
     const own = this.ownRecord(lookup.slot, lookup.key)
     if (own !== undefined) return isLive(own, this.#nowMs) ? own : undefined
     const theirs = this.#findings.get(lookup)?.records[0]
     return isLive(theirs, this.#nowMs) ? theirs : undefined
   }
 
-  #providers(lookup: Lookup & { readonly kind: 'providers' }): Finding {
+  #providers(lookup: ShardLookup & { readonly kind: 'providers' }): Finding {
     const own = this.#store.providers(lookup.key)
     const peers = new Set(own.map(({ peer }) => keyText(peer)))
     const theirs = this.#findings.get(lookup) ?? NOTHING
@@ -214,7 +214,7 @@ export class View {
     }
   }
 
-  #nearest(lookup: Lookup & { readonly kind: 'nearest' }): RecordRow[] {
+  #nearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
     const scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) =>
       this.#store.announced(from, to, way, limit, this.#nowMs)
@@ -238,7 +238,7 @@ export const NOTHING: Finding = { records: [], providers: [], heads: [] }
  * The key determines the bytes of a value, so only its times are needed. For a signed record, the bytes show whether the new one is a
  * refresh.
  */
-function recordLookup(slot: Slot, key: Key): Lookup & { readonly kind: 'record' } {
+function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'record' } {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }
 }
 

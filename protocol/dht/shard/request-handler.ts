@@ -2,7 +2,7 @@
 
 import { equalBytes } from '../../core/wire/bytes.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
-import { DHT_TTL_MS_MOST } from '../limits.ts'
+import { DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'
 import { isBelow, keyText, rootOf } from '../shard-name.ts'
 import type {
@@ -19,7 +19,7 @@ import type { View } from './record-view.ts'
 import { compare, isWorthWriting, rowOf } from './row-precedence.ts'
 import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
 
-export interface Desk {
+export interface ShardContext {
   readonly store: ShardStore
   readonly books: Quota
   readonly view: View
@@ -34,20 +34,24 @@ export function refused(reason: DhtRefusal, retryAfterMs = 0): ShardAnswer {
   return { kind: 'refused', reason, retryAfterMs }
 }
 
-export function decide(desk: Desk, request: ShardRequest): ShardAnswer {
-  const elsewhere = misplaced(desk.prefix, request)
+export function decide(context: ShardContext, request: ShardRequest): ShardAnswer {
+  const elsewhere = misplaced(context.prefix, request)
   if (elsewhere !== undefined) return elsewhere
   switch (request.kind) {
     case 'get':
-      return get(desk, request)
+      return get(context, request)
     case 'put':
-      return put(desk, request)
+      return put(context, request)
     case 'provide':
-      return provide(desk, request)
+      return provide(context, request)
     case 'providers':
-      return providers(desk, request)
+      return providers(context, request)
     case 'closest': {
-      const { records } = desk.view.find({ kind: 'nearest', target: request.target, prefix: desk.prefix })
+      const { records } = context.view.find({
+        kind: 'nearest',
+        target: request.target,
+        prefix: context.prefix,
+      })
       const limit = Math.min(request.limit, SHARD_CLOSEST_MAX)
       return { kind: 'closest', records: records.slice(0, limit).map(closestEntry) }
     }
@@ -74,15 +78,18 @@ function* keysOf(request: ShardRequest): Iterable<Uint8Array> {
   else if (request.kind === 'provide') for (const { key } of request.keys) yield key
 }
 
-function get({ view }: Desk, request: ShardRequest & { readonly kind: 'get' }): ShardAnswer {
+function get({ view }: ShardContext, request: ShardRequest & { readonly kind: 'get' }): ShardAnswer {
   const row = view.first(request)
   return row === undefined
     ? { kind: 'nothing' }
     : { kind: 'record', bytes: row.bytes, expiresAtMs: row.expiresAtMs }
 }
 
-function put(desk: Desk, { record, owner, source }: ShardRequest & { readonly kind: 'put' }): ShardAnswer {
-  const { books, view, nowMs } = desk
+function put(
+  context: ShardContext,
+  { record, owner, source }: ShardRequest & { readonly kind: 'put' },
+): ShardAnswer {
+  const { books, view, nowMs } = context
   const next = rowOf(record, source ?? owner, nowMs)
   if (next.expiresAtMs <= nowMs) return refused('expired')
   const there = view.recordToReplace(next.slot, next.key)
@@ -91,7 +98,7 @@ function put(desk: Desk, { record, owner, source }: ShardRequest & { readonly ki
   if (verdict === 'leave' && there !== undefined)
     return { kind: 'stored', expiresAtMs: there.expiresAtMs, isNew: false }
   const before = view.ownRecord(next.slot, next.key)
-  if (before === undefined && desk.isFull) return refused('busy', SHARD_FULL_RETRY_MS)
+  if (before === undefined && context.isFull) return refused('busy', SHARD_FULL_RETRY_MS)
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
   const more = bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
   if (!books.canKeep(next.owner, isSameOwner ? 0 : 1, more)) return refused('over-quota')
@@ -103,7 +110,7 @@ function put(desk: Desk, { record, owner, source }: ShardRequest & { readonly ki
 }
 
 function providers(
-  { view, selection }: Desk,
+  { view, selection }: ShardContext,
   request: ShardRequest & { readonly kind: 'providers' },
 ): ShardAnswer {
   const found = view.find({ kind: 'providers', key: request.key })
@@ -136,34 +143,34 @@ interface Planned {
 }
 
 /** Stores that a peer provides some keys. Each key gets a row. The signed head is stored once. */
-function provide(desk: Desk, request: ShardRequest & { readonly kind: 'provide' }): ShardAnswer {
+function provide(context: ShardContext, request: ShardRequest & { readonly kind: 'provide' }): ShardAnswer {
   const { head } = request
   const expiresAtMs = Math.min(
     head.createdMs + head.ttlSeconds * 1_000,
-    desk.nowMs + DHT_TTL_MS_MOST.provided,
+    context.nowMs + DHT_TTL_MS_MAX.provided,
   )
-  if (expiresAtMs <= desk.nowMs) return refused('expired')
+  if (expiresAtMs <= context.nowMs) return refused('expired')
   const planned: Planned[] = []
   let [kept, firstEndMs] = [0, Number.POSITIVE_INFINITY]
   for (const each of unique(request.keys)) {
-    const there = desk.view.provider(each.key, head.peer)
+    const there = context.view.provider(each.key, head.peer)
     if (there !== undefined && there.createdMs > head.createdMs) continue
-    if (there !== undefined && !isWorthWriting(expiresAtMs, there.expiresAtMs, desk.nowMs)) {
+    if (there !== undefined && !isWorthWriting(expiresAtMs, there.expiresAtMs, context.nowMs)) {
       kept++
       firstEndMs = Math.min(firstEndMs, there.expiresAtMs)
     } else {
-      planned.push(planFor(desk, head, each, expiresAtMs))
+      planned.push(planFor(context, head, each, expiresAtMs))
       kept++
       firstEndMs = Math.min(firstEndMs, expiresAtMs)
     }
   }
   if (kept === 0) return refused('stale')
-  const refusal = planned.length === 0 ? undefined : write(desk, head, planned)
+  const refusal = planned.length === 0 ? undefined : write(context, head, planned)
   return refusal ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, kept }
 }
 
 function planFor(
-  { store, view, selection, nowMs }: Desk,
+  { store, view, selection, nowMs }: ShardContext,
   head: ProvidedHead,
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
@@ -185,7 +192,7 @@ function planFor(
 
 /** Writes all rows. If one limit is exceeded, writes none and returns a refusal. */
 function write(
-  { view, books, isFull }: Desk,
+  { view, books, isFull }: ShardContext,
   head: ProvidedHead,
   planned: readonly Planned[],
 ): ShardAnswer | undefined {

@@ -1,7 +1,7 @@
 // Decides whether a new record replaces the stored one, and whether a refresh is worth a write. Writing a row costs a thousand times as
 // much as reading one, and peers refresh their records all the time. So a record that still lasts long enough stays as it is.
 
-import { DHT_TTL_MS_MOST } from '../limits.ts'
+import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { compareKeys } from '../shard-name.ts'
 import type { StoredRecord } from '../types.ts'
 import type { RecordRow, Slot } from './types.ts'
@@ -14,7 +14,7 @@ const TIMES_AT = 16
 const TIMES_END = 28
 const SIGNATURE_BYTES = 3_309
 
-export function slotOf(record: StoredRecord): Slot {
+export function slotOfRecord(record: StoredRecord): Slot {
   return record.kind
 }
 
@@ -23,7 +23,7 @@ export function rowOf(record: StoredRecord, owner: Uint8Array | undefined, nowMs
   const expiresAtMs = endOf(record, nowMs)
   const isValue = record.kind === 'value'
   return {
-    slot: slotOf(record),
+    slot: slotOfRecord(record),
     key: record.key,
     owner: owner ?? NOTHING,
     sequence: isValue ? 0n : record.sequence,
@@ -37,19 +37,19 @@ export function rowOf(record: StoredRecord, owner: Uint8Array | undefined, nowMs
 function endOf(record: StoredRecord, nowMs: number): number {
   switch (record.kind) {
     case 'value':
-      return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MOST.value)
+      return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MAX.value)
     case 'ipns':
-      return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MOST.name)
+      return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
     default:
-      return Math.min(record.createdMs + record.ttlSeconds * SECOND_MS, nowMs + DHT_TTL_MS_MOST[record.kind])
+      return Math.min(record.createdMs + record.ttlSeconds * SECOND_MS, nowMs + DHT_TTL_MS_MAX[record.kind])
   }
 }
 
 /** `leave`: the stored record has the same content, and lasts long enough. */
-export type Verdict = 'write' | 'leave' | 'stale'
+export type WriteVerdict = 'write' | 'leave' | 'stale'
 
 /** Compares a new row with the stored one, which must not have expired. */
-export function compare(next: RecordRow, there: RecordRow, nowMs: number): Verdict {
+export function compare(next: RecordRow, there: RecordRow, nowMs: number): WriteVerdict {
   if (next.sequence !== there.sequence) return next.sequence > there.sequence ? 'write' : 'stale'
   const order = compareBytes(next.digest, there.digest)
   if (next.slot === 'value' || (next.slot !== 'ipns' && saysTheSame(next.bytes, there.bytes)))

@@ -7,9 +7,9 @@ export const SLOTS = ['announcement', 'name', 'ipns', 'value'] as const
 export type Slot = (typeof SLOTS)[number]
 
 /** The records that a `get` looks for. `any`: a signed record if there is one, else a value. */
-export type Looked = 'any' | 'signed' | 'value'
+export type LookupKind = 'any' | 'signed' | 'value'
 /** The slots to look at, in order of preference. */
-export const SLOTS_OF: Readonly<Record<Looked, readonly Slot[]>> = {
+export const SLOTS_OF: Readonly<Record<LookupKind, readonly Slot[]>> = {
   any: SLOTS,
   signed: SLOTS.filter((slot) => slot !== 'value'),
   value: ['value'],
@@ -52,7 +52,7 @@ export interface HeadRow {
   readonly bytes: Uint8Array
 }
 
-export interface Usage {
+export interface ShardUsage {
   readonly records: number
   readonly bytes: number
 }
@@ -104,7 +104,7 @@ export interface ShardStore {
 
   record(slot: Slot, key: Key): RecordRow | undefined
   /** Returns the first record in the wanted slots that has not expired. */
-  live(key: Key, of: Looked, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
+  live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
   /**
    * Returns the keys of announcements between two keys that have not expired, at most `limit`. `from` is included only if `way` is `up`.
@@ -122,9 +122,9 @@ export interface ShardStore {
   /** Deletes the head if `uses` is 0. */
   setUses(id: Uint8Array, uses: number): void
 
-  usage(owner: Uint8Array): Usage
+  usage(owner: Uint8Array): ShardUsage
   /** Deletes the row if both numbers are 0. */
-  setUsage(owner: Uint8Array, usage: Usage): void
+  setUsage(owner: Uint8Array, usage: ShardUsage): void
   /** Counts the records and providers. It adds up the quotas of all owners. */
   counted(): number
 
@@ -144,7 +144,7 @@ export interface ShardStore {
 // ---- between a shard and its parent ---------------------------------------------------------------------------
 
 /** A lookup of rows that the parent had before its split. */
-export type Lookup =
+export type ShardLookup =
   | { readonly kind: 'record'; readonly slot: Slot; readonly key: Key; readonly withBytes: boolean }
   | { readonly kind: 'providers'; readonly key: Key }
   | { readonly kind: 'provider'; readonly key: Key; readonly peer: Uint8Array }
@@ -168,7 +168,7 @@ export type ParentAnswer =
 /** `Origin` and `Child` are types of the host. They identify the caller to answer. */
 export type ShardInput<Origin, Child> =
   | { readonly kind: 'asked'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
-  | { readonly kind: 'childAsked'; readonly child: Child; readonly lookups: readonly Lookup[] }
+  | { readonly kind: 'childAsked'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
   /** `answer` is undefined if the parent is busy or cannot be reached. */
   | { readonly kind: 'parentAnswered'; readonly token: number; readonly answer: ParentAnswer | undefined }
   /** A child, or a shard below it, has split. */
@@ -184,7 +184,7 @@ export type ShardEffect<Origin, Child> =
       readonly kind: 'askParent'
       readonly token: number
       readonly parent: string
-      readonly lookups: readonly Lookup[]
+      readonly lookups: readonly ShardLookup[]
     }
   | { readonly kind: 'tellParent'; readonly parent: string; readonly prefixes: readonly string[] }
   /** An error of the store, for the log. Requests that it affects are answered with `internal`. */

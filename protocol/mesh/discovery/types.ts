@@ -1,11 +1,11 @@
 // Inputs and effects of the discovery machine.
 
-import type { Machine, Random } from '../../core/machine-interface.ts'
+import type { Random } from '../../core/machine-interface.ts'
 
 /** The first bits of node ids, as zeros and ones. They name the room of the nodes with these ids. The empty text names the room of all. */
 export type Bits = string
 
-export interface MeetingConfig {
+export interface DiscoveryConfig {
   /** This node's id. */
   readonly self: Uint8Array
   readonly random: Random
@@ -16,21 +16,21 @@ export interface MeetingConfig {
 }
 
 /** A member of a room with a verified node id. */
-export interface Member {
+export interface DiscoveryMember {
   readonly peer: string
   readonly node: Uint8Array
   /** True if the member lives in a smaller neighbourhood, and stays here to show that this room was split. */
   readonly isKeeper: boolean
 }
 
-export type MeetingInput =
+export type DiscoveryInput =
   | { readonly kind: 'begin' }
   /** The node has joined the room. `seen` was given for all members that were there first. */
   | { readonly kind: 'entered'; readonly room: Bits }
   /** The node is no longer in the room, or could not join it: it is full, or the edge refuses or is unreachable. */
   | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
-  | { readonly kind: 'seen'; readonly room: Bits; readonly member: Member }
+  | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
   | { readonly kind: 'gone'; readonly room: Bits; readonly peer: string }
   /** The peer is a neighbour in the mesh now. It need not be a member of a room. */
   | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
@@ -41,14 +41,12 @@ export type MeetingInput =
   | { readonly kind: 'spare'; readonly peer: string }
   | { readonly kind: 'wake' }
 
-export type MeetingEffect =
+export type DiscoveryEffect =
   | { readonly kind: 'enter'; readonly room: Bits; readonly isKeeper: boolean }
   | { readonly kind: 'leave'; readonly room: Bits }
   /** Change this node's metadata in the room. */
-  | { readonly kind: 'say'; readonly room: Bits; readonly isKeeper: boolean }
+  | { readonly kind: 'setKeeper'; readonly room: Bits; readonly isKeeper: boolean }
   /** Make a direct connection to a member of this room. */
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
   /** Close the link, unless the application uses it. */
   | { readonly kind: 'letGo'; readonly peer: string }
-
-export type MeetingMachine = Machine<MeetingInput, MeetingEffect>

@@ -5,8 +5,8 @@ import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { NO_MARK, SERVICE, writeFrame, writeService } from '../../../protocol/core/crypto/broadcast/layout.ts'
 import {
-  BROADCAST_STEPS_LEAST,
   BROADCAST_STEPS_MAX,
+  BROADCAST_STEPS_MIN,
   SEALED_HEADER_BYTES,
 } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import { ReceiverChain } from '../../../protocol/core/crypto/broadcast/receiver-chain.ts'
@@ -202,7 +202,7 @@ describe('the edge', () => {
     expect(await forge(BROADCAST_STEPS_MAX)).toBe('unopened')
     expect(hashes).toBe(BROADCAST_STEPS_MAX + 1)
     expect(await forge(BROADCAST_STEPS_MAX)).toBe('too-far')
-    for (let reach = BROADCAST_STEPS_MAX / 2; reach >= BROADCAST_STEPS_LEAST; reach /= 2)
+    for (let reach = BROADCAST_STEPS_MAX / 2; reach >= BROADCAST_STEPS_MIN; reach /= 2)
       expect(await forge(reach)).toBe('unopened')
     hashes = 0
     for (let ahead = 0; ahead <= BROADCAST_STEPS_MAX; ahead++) await forge(ahead)
@@ -304,8 +304,8 @@ describe('member', () => {
     const [alice, bob, carol] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
     const mark = { id: frame.slice(1, 9), counter: 0xffff_ffff }
-    await bob.reads(alice.id, writeService(tag, 'said', mark, utf8('slow')))
-    await bob.reads(carol.id, writeService(tag, 'said', NO_MARK, utf8('quick')))
+    await bob.reads(alice.id, writeService(tag, 'unicast', mark, utf8('slow')))
+    await bob.reads(carol.id, writeService(tag, 'unicast', NO_MARK, utf8('quick')))
     expect(bob.said).toEqual(['quick'])
     await bob.waits(5_000)
     expect(bob.said).toEqual(['quick', 'slow'])

@@ -33,7 +33,7 @@ const six = async () => (await company(suite, 6)) as Six
 describe('buffer budget', () => {
   const id = new Uint8Array(8).fill(1)
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
-  const said = { kind: 'said', id, counter: 9, body: new Uint8Array(50) } as const
+  const said = { kind: 'unicast', id, counter: 9, body: new Uint8Array(50) } as const
 
   it('buffer budget: frames free their bytes when their key arrives or they expire', () => {
     const budget = new BufferBudget()

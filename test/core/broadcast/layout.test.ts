@@ -83,7 +83,7 @@ describe('frame', () => {
 
 describe('service message', () => {
   const bodies: Readonly<Record<ServiceKind, Uint8Array>> = {
-    said: new Uint8Array(100).fill(1),
+    unicast: new Uint8Array(100).fill(1),
     key: new Uint8Array(32).fill(2),
     want: new Uint8Array(),
   }
@@ -107,7 +107,7 @@ describe('service message', () => {
       expect(readService(bytes.subarray(0, length))).toBeUndefined()
     expect(readService(Uint8Array.of(...bytes, 0))).toBeUndefined()
     const other = readService(writeService(tag, kind, position, new Uint8Array(31)))
-    expect(other === undefined).toBe(kind !== 'said')
+    expect(other === undefined).toBe(kind !== 'unicast')
   })
 
   it('random bytes: decode to a message or to undefined, without an exception', () => {

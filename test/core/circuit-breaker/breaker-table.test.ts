@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { BreakerTable, type ObjectCall } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import type { Outcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
+import type { CallOutcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
 import { IN_FLIGHT_MS_MAX } from '../../../protocol/core/circuit-breaker/limits.ts'
 import { LoadShedder } from '../../../protocol/core/circuit-breaker/load-shedding.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
@@ -19,7 +19,7 @@ function scene(objectsMax?: number) {
       return verdict.pass ? verdict.call : undefined
     },
     /** Returns true if the call was allowed. */
-    call(name: string, outcome: Outcome = 'succeeded'): boolean {
+    call(name: string, outcome: CallOutcome = 'succeeded'): boolean {
       const call = scene.begins(name)
       if (call !== undefined) table.ended(call, outcome, scene.nowMs)
       return call !== undefined

@@ -5,10 +5,10 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   BREAKER,
-  type Call,
+  type BreakerCall,
+  type BreakerVerdict,
+  type CallOutcome,
   CircuitBreaker,
-  type Outcome,
-  type Verdict,
 } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
 
 /** A realistic timestamp. A breaker that iterated over the time since 1970 would never finish. */
@@ -20,12 +20,12 @@ function scene(config: Partial<typeof BREAKER> = {}) {
   const scene = {
     breaker,
     nowMs: START,
-    begins(): Call {
+    begins(): BreakerCall {
       const verdict = breaker.ask(scene.nowMs)
       if (!verdict.pass) throw new Error('refused')
       return verdict.call
     },
-    calls(outcome: Outcome, times = 1, tookMs = 10): void {
+    calls(outcome: CallOutcome, times = 1, tookMs = 10): void {
       for (let i = 0; i < times; i++) {
         const call = scene.begins()
         scene.nowMs += tookMs
@@ -33,7 +33,7 @@ function scene(config: Partial<typeof BREAKER> = {}) {
       }
     },
     refusal(): number | undefined {
-      const verdict: Verdict = breaker.ask(scene.nowMs)
+      const verdict: BreakerVerdict = breaker.ask(scene.nowMs)
       if (!verdict.pass) return verdict.retryAfterMs
       breaker.ended(verdict.call, 'unheard', scene.nowMs)
       return undefined
@@ -222,8 +222,8 @@ describe('open breaker', () => {
 })
 
 describe('health', () => {
-  const healthAfter = (...calls: readonly (readonly [Outcome, number, number])[]) => {
-    const one = scene({ windowMs: 600_000, callsLeast: 1_000 })
+  const healthAfter = (...calls: readonly (readonly [CallOutcome, number, number])[]) => {
+    const one = scene({ windowMs: 600_000, callsMin: 1_000 })
     for (const [outcome, times, tookMs] of calls) one.calls(outcome, times, tookMs)
     return one.breaker.health(one.nowMs)
   }
@@ -255,7 +255,7 @@ describe('health', () => {
 it('circuit breaker: for random calls, allows one probe at a time, no call while open, and recovers', () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
-    outcome: fc.constantFrom<Outcome>('succeeded', 'failed', 'unheard'),
+    outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'unheard'),
     tookMs: fc.nat(12_000),
     ask: fc.boolean(),
   })
@@ -263,7 +263,7 @@ it('circuit breaker: for random calls, allows one probe at a time, no call while
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const breaker = new CircuitBreaker()
       let nowMs = START
-      const out: Call[] = []
+      const out: BreakerCall[] = []
       for (const { afterMs, outcome, ask } of steps) {
         nowMs += afterMs
         const before = breaker.state

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  EDGE_PAUSE_MOST_MS,
+  EDGE_PAUSE_MAX_MS,
   EDGE_RETURN_MS,
   EDGE_RETURN_SPREAD_MS,
   EDGE_STEADY_MS,
@@ -111,7 +111,7 @@ describe('several edges', () => {
       scene.pass(600_000)
       const backMs = scene.nowMs
       scene.there[0] = true
-      scene.pass(EDGE_PAUSE_MOST_MS + EDGE_STEADY_MS * 2 + EDGE_RETURN_MS + EDGE_RETURN_SPREAD_MS)
+      scene.pass(EDGE_PAUSE_MAX_MS + EDGE_STEADY_MS * 2 + EDGE_RETURN_MS + EDGE_RETURN_SPREAD_MS)
       expect(scene.machine.current).toBe(0)
       const { atMs } = scene.uses[1] as { atMs: number }
       expect(atMs - backMs).toBeGreaterThan(EDGE_STEADY_MS)
@@ -144,8 +144,8 @@ describe('several edges', () => {
     scene.give({ kind: 'lost', edge: 0 })
     scene.pass(3_600_000)
     const looks = scene.looks.filter(({ edge }) => edge === 0).length
-    expect(looks).toBeLessThan(3_600_000 / (EDGE_PAUSE_MOST_MS / 2))
-    expect(looks).toBeGreaterThan(3_600_000 / (EDGE_PAUSE_MOST_MS * 1.2))
+    expect(looks).toBeLessThan(3_600_000 / (EDGE_PAUSE_MAX_MS / 2))
+    expect(looks).toBeGreaterThan(3_600_000 / (EDGE_PAUSE_MAX_MS * 1.2))
   })
 
   it('edges: any edge is used if no other works', () => {
@@ -155,7 +155,7 @@ describe('several edges', () => {
     scene.pass(60_000)
     expect(scene.states).toEqual(['failed', 'failed'])
     scene.there[1] = true
-    scene.pass(EDGE_PAUSE_MOST_MS + 100)
+    scene.pass(EDGE_PAUSE_MAX_MS + 100)
     expect(scene.machine.current).toBe(1)
     scene.there[0] = true
     scene.pass(90_000)

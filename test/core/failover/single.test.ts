@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import {
   EDGE_DOUBT_MS,
   EDGE_FAILURES_MAX,
-  EDGE_PAUSE_LEAST_MS,
+  EDGE_PAUSE_MIN_MS,
   EDGE_STEADY_MS,
 } from '../../../protocol/core/failover/limits.ts'
 import { type FailoverInput, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
@@ -127,7 +127,7 @@ describe('edge', () => {
     expect(one.give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
     one.give({ kind: 'tested', edge: 1, answered: true })
     one.give({ kind: 'tested', edge: 0, answered: false })
-    expect((one.machine.wakeAtMs ?? 0) - one.nowMs).toBeLessThanOrEqual(EDGE_PAUSE_LEAST_MS)
+    expect((one.machine.wakeAtMs ?? 0) - one.nowMs).toBeLessThanOrEqual(EDGE_PAUSE_MIN_MS)
   })
 })
 

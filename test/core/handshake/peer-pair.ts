@@ -1,8 +1,8 @@
 // Two peers that connect, and an attacker between them. Shared by the handshake tests.
 
 import type { Binding, RelayBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { type Dialling, Initiator } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import { type Answering, Responder } from '../../../protocol/core/crypto/handshake/responder.ts'
+import { Initiator, type InitiatorOptions } from '../../../protocol/core/crypto/handshake/initiator.ts'
+import { Responder, type ResponderOptions } from '../../../protocol/core/crypto/handshake/responder.ts'
 import type { Session } from '../../../protocol/core/crypto/handshake/session.ts'
 import { type Identity, identityFromSeed } from '../../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -41,10 +41,10 @@ export async function cast(suite: Suite): Promise<Cast> {
   return { alice, bob, mallory } as Cast
 }
 
-export const dial = (suite: Suite, from: Identity, to: Identity, more: Partial<Dialling> = {}) =>
+export const dial = (suite: Suite, from: Identity, to: Identity, more: Partial<InitiatorOptions> = {}) =>
   Initiator.start(suite, { identity: from, peer: to.id, binding: RELAY, ...more })
 
-export const listen = (suite: Suite, identity: Identity, more: Partial<Answering> = {}) =>
+export const listen = (suite: Suite, identity: Identity, more: Partial<ResponderOptions> = {}) =>
   Responder.listen(suite, { identity, binding: RELAY, ...more })
 
 /** Returns the M2 for an M1, or throws. */

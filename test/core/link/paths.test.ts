@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import {
   PATH_PING_MS,
   PATH_PROVING_MS,
-  PATH_SILENCE_LEAST_MS,
+  PATH_SILENCE_MIN_MS,
   PATH_SILENCE_MS,
 } from '../../../protocol/core/link/limits.ts'
 import { World } from './simulation.ts'
@@ -34,7 +34,7 @@ describe('direct path', () => {
     expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([['into the void', 'relay']])
     expect(world.a.direct).toEqual(['directHeard', 'directSilent'])
     world.passes = () => true
-    world.after(PATH_SILENCE_LEAST_MS + PATH_PROVING_MS + 200)
+    world.after(PATH_SILENCE_MIN_MS + PATH_PROVING_MS + 200)
     expect(world.a.machine.path).toBe('webrtc')
     expect(world.a.direct).toEqual(['directHeard', 'directSilent', 'directHeard'])
   })

@@ -2,13 +2,13 @@
 
 import { KeyUpdater } from '../../../protocol/core/crypto/records/key-update.ts'
 import type { RecordType } from '../../../protocol/core/crypto/records/layout.ts'
-import { type Channel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
+import { type RecordChannel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 
-export const CONTROL: Channel = { path: 0, lane: 0, ordered: true }
-export const BULK: Channel = { path: 0, lane: 1, ordered: true }
-export const GOSSIP: Channel = { path: 0, lane: 2, ordered: false }
+export const CONTROL: RecordChannel = { path: 0, lane: 0, ordered: true }
+export const BULK: RecordChannel = { path: 0, lane: 1, ordered: true }
+export const GOSSIP: RecordChannel = { path: 0, lane: 2, ordered: false }
 
 const secret = (filling: number) => new Uint8Array(32).fill(filling)
 

@@ -1,11 +1,11 @@
 // One client in one room, with a simulated room. The room can send anything, and records what the
 // checks of the machine’s invariants need.
 
-import { MembershipMachine } from '../../../protocol/core/room-client/machine.ts'
+import { RoomClientMachine } from '../../../protocol/core/room-client/machine.ts'
 import type {
-  MembershipConfig,
-  MembershipEffect,
-  MembershipInput,
+  RoomClientConfig,
+  RoomClientEffect,
+  RoomClientInput,
 } from '../../../protocol/core/room-client/types.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
@@ -49,14 +49,14 @@ export function joins(newcomer: RosterMember, hello = new Uint8Array()): Frame {
 
 export const SELF = 0xff
 
-export class Scene extends KeptSocketScene<MembershipMachine, MembershipInput, MembershipEffect> {
+export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, RoomClientEffect> {
   readonly frames: Frame[] = []
   readonly here = new Set<string>()
   joinMetadata: Uint8Array | undefined
 
-  constructor(config: Partial<MembershipConfig> = {}) {
+  constructor(config: Partial<RoomClientConfig> = {}) {
     super(
-      new MembershipMachine({
+      new RoomClientMachine({
         peer: bytesOf(32, SELF),
         session: member(SELF).session,
         sessionSecret: bytesOf(16, SELF),
@@ -83,7 +83,7 @@ export class Scene extends KeptSocketScene<MembershipMachine, MembershipInput, M
     return this
   }
 
-  protected override hear(effect: MembershipEffect): void {
+  protected override hear(effect: RoomClientEffect): void {
     switch (effect.kind) {
       case 'openSocket':
         this.joinMetadata = effect.join.metadata

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { makeBackup, openBackup } from '../../../protocol/core/crypto/storage/backup.ts'
 import {
-  type About,
+  type IdentityMetadata,
   newSecrets,
   openSecrets,
   sealedBytes,
@@ -14,8 +14,8 @@ import {
 } from '../../../protocol/core/crypto/storage/identity-record.ts'
 import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from '../../../protocol/core/crypto/storage/limits.ts'
 import {
-  type Keeping,
   lockBox,
+  type StorageCrypto,
   unlockBox,
 } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -23,7 +23,7 @@ import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
-const keepingOf = (name: string): Keeping => ({ subtle, suite: fixedSuite(name) })
+const keepingOf = (name: string): StorageCrypto => ({ subtle, suite: fixedSuite(name) })
 const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i)
 
 const deviceKey = () =>
@@ -152,8 +152,8 @@ describe('backup', () => {
 
 describe('identity record', () => {
   const keeping = keepingOf('kept')
-  const about: About = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
-  const locked: About = { ...about, locked: true }
+  const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
+  const locked: IdentityMetadata = { ...about, locked: true }
 
   it('identity record: opens with the key of the device', async () => {
     const secrets = newSecrets(keeping.suite.random, ROOT)
@@ -184,7 +184,7 @@ describe('identity record', () => {
   it('identity record: does not open with another name or id, or if any bit changed', async () => {
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
-    const others: readonly About[] = [
+    const others: readonly IdentityMetadata[] = [
       { ...about, name: 'bob' },
       { ...about, id: new Uint8Array(32) },
       { ...about, locked: true },

@@ -6,12 +6,12 @@ import { describe, expect, it } from 'vitest'
 import {
   decodeStreams,
   type StreamFrame,
-  writeFrame,
-  writeHeader,
+  writeStreamFrame,
+  writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
 import {
   STREAM_REFUSALS_MAX,
-  STREAM_WINDOW_LEAST_BYTES,
+  STREAM_WINDOW_BYTES_MIN,
   STREAMS_GROWTH_BYTES_MAX,
   STREAMS_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
@@ -27,8 +27,8 @@ class Victim {
 
   hears(frames: readonly StreamFrame[], { from = 9, to = 5 } = {}): readonly StreamsEffect[] {
     const writer = new Writer()
-    writeHeader(from, to, writer)
-    for (const frame of frames) writeFrame(frame, writer)
+    writeStreamsHeader(from, to, writer)
+    for (const frame of frames) writeStreamFrame(frame, writer)
     return this.machine.receive({ kind: 'message', message: writer.done() }, 0)
   }
 }
@@ -46,7 +46,7 @@ const drops = (effects: readonly StreamsEffect[]) => of(effects, 'drop').map(({ 
 describe('peer that exceeds a window', () => {
   it('exceeded window: ends that stream, and no other', () => {
     const victim = new Victim()
-    victim.hears([open(0), open(2), data(0, STREAM_WINDOW_LEAST_BYTES)])
+    victim.hears([open(0), open(2), data(0, STREAM_WINDOW_BYTES_MIN)])
     const effects = victim.hears([data(0, 1)])
     expect(drops(effects)).toEqual(['over-window'])
     expect(of(effects, 'failed')).toMatchObject([
@@ -60,7 +60,7 @@ describe('peer that exceeds a window', () => {
 
   it('window: does not grow for data that was not read', () => {
     const victim = new Victim()
-    victim.hears([open(0), data(0, STREAM_WINDOW_LEAST_BYTES)])
+    victim.hears([open(0), data(0, STREAM_WINDOW_BYTES_MIN)])
     expect(of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')).toEqual([])
     expect(drops(victim.hears([data(0, 101)]))).toEqual(['over-window'])
   })
@@ -69,7 +69,7 @@ describe('peer that exceeds a window', () => {
 describe('peer that fills all windows', () => {
   it('full windows: their total growth is limited if the application does not read', () => {
     const victim = new Victim()
-    const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_LEAST_BYTES]))
+    const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_BYTES_MIN]))
     let tokens = 0
     const learn = (effects: readonly StreamsEffect[]) => {
       for (const { token, message } of of(effects, 'send')) {
@@ -99,7 +99,7 @@ describe('peer that fills all windows', () => {
     fill(false)
     const held = [...credits.keys()].reduce((sum, id) => sum + victim.machine.heldBytes(id).unread, 0)
     expect(held).toBeGreaterThan(STREAMS_GROWTH_BYTES_MAX / 2)
-    expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_LEAST_BYTES)
+    expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
   })
 })
 
@@ -245,7 +245,7 @@ describe('invalid messages', () => {
         for (const message of noise) victim.machine.receive({ kind: 'message', message }, 0)
         expect(victim.machine.openStreams).toBeLessThanOrEqual(10)
         for (let stream = 0; stream <= 12; stream++) {
-          expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(STREAM_WINDOW_LEAST_BYTES)
+          expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MIN)
         }
       }),
       { numRuns: 500 },

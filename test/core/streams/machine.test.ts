@@ -2,8 +2,8 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import {
-  STREAM_WINDOW_LEAST_BYTES,
-  STREAM_WINDOW_MOST_BYTES,
+  STREAM_WINDOW_BYTES_MAX,
+  STREAM_WINDOW_BYTES_MIN,
   STREAMS_MAX,
 } from '../../../protocol/core/streams/limits.ts'
 import { seeded } from '../link/simulation.ts'
@@ -89,14 +89,14 @@ describe('stream', () => {
       streams.world.after(100)
       b.reads(free)
     }
-    expect(knows(b, stuck).in.received).toBe(STREAM_WINDOW_LEAST_BYTES)
+    expect(knows(b, stuck).in.received).toBe(STREAM_WINDOW_BYTES_MIN)
     expect(knows(b, free).in.received).toBe(1_000_000)
     expect(a.machine.isFull(stuck)).toBe(true)
-    expect(a.machine.heldBytes(stuck).pending).toBe(1_000_000 - STREAM_WINDOW_LEAST_BYTES)
-    b.reads(stuck, STREAM_WINDOW_LEAST_BYTES)
+    expect(a.machine.heldBytes(stuck).pending).toBe(1_000_000 - STREAM_WINDOW_BYTES_MIN)
+    b.reads(stuck, STREAM_WINDOW_BYTES_MIN)
     streams.world.after(1_000)
-    expect(knows(b, stuck).in.received).toBeGreaterThan(STREAM_WINDOW_LEAST_BYTES)
-    expect(b.machine.heldBytes(stuck).unread).toBeLessThanOrEqual(STREAM_WINDOW_MOST_BYTES)
+    expect(knows(b, stuck).in.received).toBeGreaterThan(STREAM_WINDOW_BYTES_MIN)
+    expect(b.machine.heldBytes(stuck).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MAX)
   })
 
   it('full stream: its writer learns when there is space again', () => {
@@ -171,8 +171,8 @@ describe('many streams', () => {
     for (const id of ids) a.writes(id, 40_000)
     streams.world.after(20_000)
     for (const id of ids) {
-      expect(b.machine.heldBytes(id).unread).toBe(STREAM_WINDOW_LEAST_BYTES)
-      expect(a.machine.heldBytes(id).pending).toBe(40_000 - STREAM_WINDOW_LEAST_BYTES)
+      expect(b.machine.heldBytes(id).unread).toBe(STREAM_WINDOW_BYTES_MIN)
+      expect(a.machine.heldBytes(id).pending).toBe(40_000 - STREAM_WINDOW_BYTES_MIN)
     }
   })
 

@@ -4,7 +4,7 @@
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import {
-  STREAM_WINDOW_MOST_BYTES,
+  STREAM_WINDOW_BYTES_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
   STREAMS_UNSETTLED_BYTES_MAX,
 } from '../../../protocol/core/streams/limits.ts'
@@ -203,7 +203,7 @@ export class Streamer {
           half.received++
         }
         if (half.received > half.written) throw new Error('more than was written')
-        if (half.received - half.read > STREAM_WINDOW_MOST_BYTES) throw new Error('more than the window')
+        if (half.received - half.read > STREAM_WINDOW_BYTES_MAX) throw new Error('more than the window')
         if (this.reading) this.reads(effect.stream)
         return
       }

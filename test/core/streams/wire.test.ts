@@ -9,8 +9,8 @@ import {
   STREAM_FRAME,
   STREAM_REFUSAL,
   type StreamFrame,
-  writeFrame,
-  writeHeader,
+  writeStreamFrame,
+  writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
 import { WireError, Writer } from '../../../protocol/core/wire/bytes.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
@@ -28,8 +28,8 @@ interface Message {
 
 function encoded({ from, to, frames }: Message): Uint8Array {
   const writer = new Writer()
-  writeHeader(from, to, writer)
-  for (const frame of frames) writeFrame(frame, writer)
+  writeStreamsHeader(from, to, writer)
+  for (const frame of frames) writeStreamFrame(frame, writer)
   return writer.done()
 }
 

@@ -10,7 +10,7 @@ import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import { treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import {
   isProvided,
-  type Providing,
+  type ProviderListOptions,
   signProvided,
   type VerifiedList,
   verifyProvided,
@@ -29,7 +29,7 @@ import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, identityNo, patched } from '../../core/handshake/peer-pair.ts'
 
 const NOW = 1_800_000_000_000
-const HOW: Providing = { createdMs: NOW, ttlSeconds: 86_400, region: 'weur' }
+const HOW: ProviderListOptions = { createdMs: NOW, ttlSeconds: 86_400, region: 'weur' }
 
 let suite: Suite
 let ann: Identity
@@ -43,7 +43,7 @@ beforeAll(async () => {
   keys = await Promise.all(Array.from({ length: 1_025 }, (_, i) => suite.hash.sha256(utf8(`key ${i}`))))
 })
 
-const signed = (count: number, how: Partial<Providing> = {}) =>
+const signed = (count: number, how: Partial<ProviderListOptions> = {}) =>
   signProvided(ann, keys.slice(0, count), { ...HOW, ...how })
 
 async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {

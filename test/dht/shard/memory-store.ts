@@ -4,23 +4,23 @@
 import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
 import type {
   HeadRow,
-  Looked,
+  LookupKind,
   ProviderRow,
   RecordRow,
   ShardState,
   ShardStore,
+  ShardUsage,
   Slot,
   Split,
   SweepCursor,
   Swept,
-  Usage,
 } from '../../../protocol/dht/shard/types.ts'
 import { SLOTS, SLOTS_OF } from '../../../protocol/dht/shard/types.ts'
 import { compareKeys, keyText } from '../../../protocol/dht/shard-name.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
-const NO_USAGE: Usage = { records: 0, bytes: 0 }
+const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 
 type Head = HeadRow & { readonly uses: number }
 
@@ -29,7 +29,7 @@ export class ShardTables {
   readonly records = new Table<RecordRow>()
   readonly providers = new Table<ProviderRow>()
   readonly heads = new Table<Head>()
-  readonly usages = new Table<Usage>()
+  readonly usages = new Table<ShardUsage>()
   readonly states = new Table<ShardState>()
   readonly splits = new Table<Split>()
 
@@ -59,7 +59,7 @@ export class MemoryShardStore implements ShardStore {
     return this.#tables.records.get(recordText(slot, key))
   }
 
-  live(key: Key, of: Looked, nowMs: number): RecordRow | undefined {
+  live(key: Key, of: LookupKind, nowMs: number): RecordRow | undefined {
     return SLOTS_OF[of].map((slot) => this.record(slot, key)).find((row) => row && row.expiresAtMs > nowMs)
   }
 
@@ -109,7 +109,7 @@ export class MemoryShardStore implements ShardStore {
     else this.#tables.heads.set(keyText(id), { ...head, uses })
   }
 
-  usage(owner: Uint8Array): Usage {
+  usage(owner: Uint8Array): ShardUsage {
     return this.#tables.usages.get(keyText(owner)) ?? NO_USAGE
   }
 
@@ -117,7 +117,7 @@ export class MemoryShardStore implements ShardStore {
     return this.#tables.usages.rows().reduce((sum, { records }) => sum + records, 0)
   }
 
-  setUsage(owner: Uint8Array, usage: Usage): void {
+  setUsage(owner: Uint8Array, usage: ShardUsage): void {
     if (usage.records === 0 && usage.bytes === 0) this.#tables.usages.delete(keyText(owner))
     else this.#tables.usages.set(keyText(owner), { ...usage })
   }

@@ -2,27 +2,27 @@
 // those that others began.
 
 import { expect, it } from 'vitest'
-import { type Linked, leastMissed } from '../../../protocol/mesh/discovery/link-candidates.ts'
+import { type Linked, leastUsefulPeer } from '../../../protocol/mesh/discovery/link-candidates.ts'
 import { at } from '../small-mesh.ts'
 
 const SELF = at('')
-const chosen = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), cameToUs: false })
-const came = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), cameToUs: true })
+const chosen = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: false })
+const came = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: true })
 
-it('leastMissed(): returns the oldest link in the fullest bucket, of those that others began', () => {
+it('leastUsefulPeer(): returns the oldest link in the fullest bucket, of those that others began', () => {
   const linked = [chosen('1'), came('01'), came('11'), came('101'), came('011'), chosen('111')]
-  expect(leastMissed(SELF, linked, 0)).toBe('11')
-  expect(leastMissed(SELF, linked, 0, (peer) => peer !== '11')).toBe('101')
+  expect(leastUsefulPeer(SELF, linked, 0)).toBe('11')
+  expect(leastUsefulPeer(SELF, linked, 0, (peer) => peer !== '11')).toBe('101')
 })
 
-it('leastMissed(): returns a link that we chose only if others began no link', () => {
-  expect(leastMissed(SELF, [chosen('1'), chosen('11'), came('01')], 0)).toBe('01')
-  expect(leastMissed(SELF, [chosen('01'), chosen('1'), chosen('11')], 0)).toBe('1')
+it('leastUsefulPeer(): returns a link that we chose only if others began no link', () => {
+  expect(leastUsefulPeer(SELF, [chosen('1'), chosen('11'), came('01')], 0)).toBe('01')
+  expect(leastUsefulPeer(SELF, [chosen('01'), chosen('1'), chosen('11')], 0)).toBe('1')
 })
 
-it('leastMissed(): never returns a link to one of the nearest nodes', () => {
+it('leastUsefulPeer(): never returns a link to one of the nearest nodes', () => {
   const linked = [came('0001'), came('001'), chosen('1')]
-  expect(leastMissed(SELF, linked, 2)).toBe('1')
-  expect(leastMissed(SELF, linked, 3)).toBeUndefined()
-  expect(leastMissed(SELF, [], 0)).toBeUndefined()
+  expect(leastUsefulPeer(SELF, linked, 2)).toBe('1')
+  expect(leastUsefulPeer(SELF, linked, 3)).toBeUndefined()
+  expect(leastUsefulPeer(SELF, [], 0)).toBeUndefined()
 })

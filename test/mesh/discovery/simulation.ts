@@ -3,7 +3,7 @@
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import { DiscoveryMachine } from '../../../protocol/mesh/discovery/machine.ts'
-import type { Bits, MeetingEffect, MeetingInput } from '../../../protocol/mesh/discovery/types.ts'
+import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../protocol/mesh/discovery/types.ts'
 import { RoutingTable } from '../../../protocol/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../sim/random.ts'
 
@@ -90,7 +90,7 @@ export class MeetingWorld {
     }
   }
 
-  gives(node: Node, input: MeetingInput): void {
+  gives(node: Node, input: DiscoveryInput): void {
     if (this.nodes.get(node.name) !== node) return
     for (const effect of node.meeting.receive(input, this.nowMs)) this.#perform(node, effect)
   }
@@ -118,10 +118,10 @@ export class MeetingWorld {
   }
 
   residents(bits: Bits): number {
-    return [...(this.#rooms.get(bits) ?? [])].filter(({ meeting }) => meeting.home === bits).length
+    return [...(this.#rooms.get(bits) ?? [])].filter(({ meeting }) => meeting.neighbourhood === bits).length
   }
 
-  #perform(node: Node, effect: MeetingEffect): void {
+  #perform(node: Node, effect: DiscoveryEffect): void {
     switch (effect.kind) {
       case 'enter':
         node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
@@ -130,7 +130,7 @@ export class MeetingWorld {
         return this.#after(ENTER_MS, () => this.#entered(node, effect.room))
       case 'leave':
         return this.#leaves(node, effect.room)
-      case 'say': {
+      case 'setKeeper': {
         node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
         for (const other of this.#rooms.get(effect.room) ?? []) this.#shows(other, effect.room, node)
         return

@@ -1,9 +1,9 @@
 // One discovery machine. The test plays its rooms.
 
 import { expect } from 'vitest'
-import { MEETING_KEEPERS } from '../../../protocol/mesh/discovery/limits.ts'
+import { DISCOVERY_KEEPERS } from '../../../protocol/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../protocol/mesh/discovery/machine.ts'
-import type { Bits, MeetingEffect, MeetingInput } from '../../../protocol/mesh/discovery/types.ts'
+import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../protocol/mesh/discovery/types.ts'
 
 export const placed = (...first: readonly number[]) => {
   const place = new Uint8Array(32)
@@ -26,11 +26,11 @@ export class Alone {
     this.tell({ kind: 'begin' })
   }
 
-  tell(input: MeetingInput): readonly MeetingEffect[] {
+  tell(input: DiscoveryInput): readonly DiscoveryEffect[] {
     return this.meeting.receive(input, this.nowMs)
   }
 
-  wakes(afterMs: number): readonly MeetingEffect[] {
+  wakes(afterMs: number): readonly DiscoveryEffect[] {
     this.nowMs += afterMs
     return this.tell({ kind: 'wake' })
   }
@@ -49,9 +49,9 @@ export class Alone {
   /** Goes through rooms that were split, to one with this many residents. */
   livesIn(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0')
-      this.comesInto(bits, MEETING_KEEPERS, MEETING_KEEPERS)
+      this.comesInto(bits, DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
     this.comesInto(home, others)
-    expect(this.meeting.home).toBe(home)
+    expect(this.meeting.neighbourhood).toBe(home)
   }
 }
 
@@ -62,12 +62,12 @@ export function among(self: number | readonly number[], others: number, keepers 
   return { one, came: one.comesInto('', others, keepers, (i) => placed(0x80, i)) }
 }
 
-export const asked = (effects: readonly MeetingEffect[]) =>
+export const asked = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind === 'connect').length
-export const names = (effects: readonly MeetingEffect[]) =>
+export const names = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
-export const moved = (effects: readonly MeetingEffect[]) =>
+export const moved = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => !/connect|letGo/.test(kind))
 export const enter = (room: Bits) => ({ kind: 'enter', room, isKeeper: false })
 export const leave = (room: Bits) => ({ kind: 'leave', room })
-export const say = (room: Bits, isKeeper: boolean) => ({ kind: 'say', room, isKeeper })
+export const say = (room: Bits, isKeeper: boolean) => ({ kind: 'setKeeper', room, isKeeper })

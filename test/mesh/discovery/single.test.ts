@@ -2,19 +2,19 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  MEETING_BITS_MAX,
-  MEETING_BUSY_MS,
-  MEETING_CONNECT_MS,
-  MEETING_CONNECTING_MAX,
-  MEETING_IDLE_MS,
-  MEETING_KEEPERS,
-  MEETING_LONELY_MS,
-  MEETING_NEWCOMER_MS,
-  MEETING_OTHERS_LEAST,
-  MEETING_RESIDENTS_MAX,
-  MEETING_RETRY_MS,
-  MEETING_RETURNED_MS,
-  MEETING_SPREAD_MS,
+  DISCOVERY_BITS_MAX,
+  DISCOVERY_BUSY_MS,
+  DISCOVERY_CONNECT_MS,
+  DISCOVERY_CONNECTING_MAX,
+  DISCOVERY_IDLE_MS,
+  DISCOVERY_KEEPERS,
+  DISCOVERY_LONELY_MS,
+  DISCOVERY_NEWCOMER_MS,
+  DISCOVERY_OTHERS_MIN,
+  DISCOVERY_RESIDENTS_MAX,
+  DISCOVERY_RETRY_MS,
+  DISCOVERY_RETURNED_MS,
+  DISCOVERY_SPREAD_MS,
   MESH_LINKS_MAX,
 } from '../../../protocol/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../protocol/mesh/discovery/machine.ts'
@@ -23,25 +23,25 @@ import { Alone, among, enter, leave, moved, names, placed, say } from './single-
 
 describe('discovery: choosing a neighbourhood', () => {
   it('neighbourhood: the first residents of a full room split it, and become its keepers', () => {
-    expect(moved(among(0, MEETING_RESIDENTS_MAX - 1).came)).toEqual([])
-    expect(moved(among(0, MEETING_RESIDENTS_MAX).came)).toEqual([say('', true), enter('0')])
-    const between = (before: number) => moved(among([0x80, before - 1, 1], MEETING_RESIDENTS_MAX).came)
-    expect([between(MEETING_KEEPERS - 1).length, between(MEETING_KEEPERS).length]).toEqual([2, 0])
+    expect(moved(among(0, DISCOVERY_RESIDENTS_MAX - 1).came)).toEqual([])
+    expect(moved(among(0, DISCOVERY_RESIDENTS_MAX).came)).toEqual([say('', true), enter('0')])
+    const between = (before: number) => moved(among([0x80, before - 1, 1], DISCOVERY_RESIDENTS_MAX).came)
+    expect([between(DISCOVERY_KEEPERS - 1).length, between(DISCOVERY_KEEPERS).length]).toEqual([2, 0])
   })
 
   it('neighbourhood: a newcomer in a split room goes on, and becomes a keeper if there are too few', () => {
-    expect(moved(among(0, MEETING_KEEPERS - 1, MEETING_KEEPERS - 1).came)).toEqual([
+    expect(moved(among(0, DISCOVERY_KEEPERS - 1, DISCOVERY_KEEPERS - 1).came)).toEqual([
       say('', true),
       enter('0'),
     ])
     const one = new Alone(placed(0))
     one.random = 0.9
-    expect(moved(one.comesInto('', MEETING_KEEPERS, MEETING_KEEPERS))).toEqual([leave(''), enter('0')])
+    expect(moved(one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS))).toEqual([leave(''), enter('0')])
   })
 
   it('neighbourhood: residents of a split room follow at random times, unless the keepers have left', () => {
     const one = new Alone(placed(0))
-    one.comesInto('', MEETING_OTHERS_LEAST)
+    one.comesInto('', DISCOVERY_OTHERS_MIN)
     one.random = 0.5
     const keeper = (room: Bits) => {
       const member = { peer: 'keeper', node: placed(0, 0, 99), isKeeper: true }
@@ -50,12 +50,12 @@ describe('discovery: choosing a neighbourhood', () => {
     }
     expect(keeper('')).toEqual([])
     one.tell({ kind: 'gone', room: '', peer: 'keeper' })
-    expect(moved(one.wakes(MEETING_SPREAD_MS))).toEqual([])
+    expect(moved(one.wakes(DISCOVERY_SPREAD_MS))).toEqual([])
     for (const room of ['', '0']) {
       expect(keeper(room)).toEqual([])
-      expect(moved(one.wakes(MEETING_SPREAD_MS / 2 - 1))).toEqual([])
+      expect(moved(one.wakes(DISCOVERY_SPREAD_MS / 2 - 1))).toEqual([])
       expect(moved(one.wakes(1))[1]).toEqual(enter(`${room}0`))
-      one.comesInto(`${room}0`, MEETING_OTHERS_LEAST)
+      one.comesInto(`${room}0`, DISCOVERY_OTHERS_MIN)
     }
   })
 
@@ -68,59 +68,59 @@ describe('discovery: choosing a neighbourhood', () => {
 
   it('neighbourhood: has a maximum depth, even if it has keepers or is full', () => {
     const one = new Alone(placed(0))
-    one.livesIn('0'.repeat(MEETING_BITS_MAX), MEETING_OTHERS_LEAST)
+    one.livesIn('0'.repeat(DISCOVERY_BITS_MAX), DISCOVERY_OTHERS_MIN)
     const keeper = { peer: 'keeper', node: placed(0, 0, 99), isKeeper: true }
-    const room = one.meeting.home as Bits
+    const room = one.meeting.neighbourhood as Bits
     expect(moved(one.tell({ kind: 'seen', room, member: keeper }))).toEqual([])
     expect(moved(one.tell({ kind: 'ended', room, isFull: true }))).toEqual([])
-    expect(moved(one.wakes(MEETING_RETRY_MS - 1))).toEqual([])
+    expect(moved(one.wakes(DISCOVERY_RETRY_MS - 1))).toEqual([])
     expect(moved(one.wakes(1))).toEqual([enter('')])
   })
 
   it('neighbourhood: a node that was lonely for long goes back one level, and stays there for a while', () => {
     const one = new Alone(placed(0))
-    one.livesIn('00', MEETING_OTHERS_LEAST - 1)
+    one.livesIn('00', DISCOVERY_OTHERS_MIN - 1)
     for (const home of ['00', '0']) {
-      expect(moved(one.wakes(MEETING_LONELY_MS - 1))).toEqual([])
+      expect(moved(one.wakes(DISCOVERY_LONELY_MS - 1))).toEqual([])
       expect(moved(one.wakes(1))).toEqual([leave(home), enter(home.slice(1))])
       one.tell({ kind: 'entered', room: home.slice(1) })
     }
-    one.comesInto('', MEETING_KEEPERS, MEETING_KEEPERS)
-    expect(moved(one.wakes(MEETING_RETURNED_MS - 3))).toEqual([])
+    one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+    expect(moved(one.wakes(DISCOVERY_RETURNED_MS - 3))).toEqual([])
     expect(moved(one.wakes(1))).toEqual([leave(''), enter('0')])
   })
 
   it('neighbourhood: a node is lonely from the moment when it last had enough others', () => {
     const one = new Alone(placed(0))
-    one.livesIn('0', MEETING_OTHERS_LEAST)
-    one.nowMs += MEETING_LONELY_MS
+    one.livesIn('0', DISCOVERY_OTHERS_MIN)
+    one.nowMs += DISCOVERY_LONELY_MS
     one.tell({ kind: 'gone', room: '0', peer: 'peer 0' })
-    expect(moved(one.wakes(MEETING_LONELY_MS - 1))).toEqual([])
+    expect(moved(one.wakes(DISCOVERY_LONELY_MS - 1))).toEqual([])
     const back = { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: false }
     one.tell({ kind: 'seen', room: '0', member: back })
     one.tell({ kind: 'gone', room: '0', peer: 'peer 0' })
-    expect(moved(one.wakes(MEETING_LONELY_MS - 1))).toEqual([])
+    expect(moved(one.wakes(DISCOVERY_LONELY_MS - 1))).toEqual([])
     expect(moved(one.wakes(1))).toEqual([leave('0'), enter('')])
   })
 
   it('neighbourhood: a keeper that was lonely or removed below lives in its own room again, and keeps it no longer', () => {
     const { one: lonely } = among(0, 1, 1)
     lonely.comesInto('0')
-    expect(moved(lonely.wakes(MEETING_LONELY_MS))).toEqual([leave('0'), say('', false)])
+    expect(moved(lonely.wakes(DISCOVERY_LONELY_MS))).toEqual([leave('0'), say('', false)])
     const { one: thrown } = among(0, 1, 1)
-    thrown.comesInto('0', MEETING_OTHERS_LEAST)
+    thrown.comesInto('0', DISCOVERY_OTHERS_MIN)
     thrown.tell({ kind: 'ended', room: '0', isFull: false })
-    expect(moved(thrown.wakes(MEETING_RETRY_MS))).toEqual([say('', false)])
-    expect(thrown.meeting.home).toBe('')
+    expect(moved(thrown.wakes(DISCOVERY_RETRY_MS))).toEqual([say('', false)])
+    expect(thrown.meeting.neighbourhood).toBe('')
     expect(moved(thrown.tell({ kind: 'ended', room: '', isFull: false }))).toEqual([])
-    expect(thrown.meeting.home).toBe(undefined)
+    expect(thrown.meeting.neighbourhood).toBe(undefined)
   })
 
   it('neighbourhood: events of rooms that the node has left are ignored', () => {
     const one = new Alone(placed(0))
-    one.livesIn('0', MEETING_OTHERS_LEAST)
+    one.livesIn('0', DISCOVERY_OTHERS_MIN)
     for (const isFull of [true, false]) one.tell({ kind: 'ended', room: '', isFull })
-    expect(one.meeting.home).toBe('0')
+    expect(one.meeting.neighbourhood).toBe('0')
   })
 })
 
@@ -131,19 +131,19 @@ describe('discovery: timer', () => {
         .wakeAtMs,
     ).toBe(undefined)
     const one = new Alone(placed(0))
-    one.livesIn('000', MEETING_OTHERS_LEAST)
+    one.livesIn('000', DISCOVERY_OTHERS_MIN)
     const isBusy = (isIt: boolean) =>
-      expect(one.meeting.wakeAtMs).toBe(one.nowMs + (isIt ? MEETING_BUSY_MS : MEETING_IDLE_MS))
+      expect(one.meeting.wakeAtMs).toBe(one.nowMs + (isIt ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS))
     isBusy(true)
-    for (let i = 0; i < MEETING_OTHERS_LEAST; i++)
+    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
     isBusy(true) // They have just arrived.
-    one.wakes(MEETING_NEWCOMER_MS)
+    one.wakes(DISCOVERY_NEWCOMER_MS)
     isBusy(false)
     one.tell({ kind: 'seen', room: '000', member: { peer: 'late', node: placed(0x10), isKeeper: false } })
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'late' })
-    one.wakes(MEETING_NEWCOMER_MS)
+    one.wakes(DISCOVERY_NEWCOMER_MS)
     isBusy(false)
     one.tell({ kind: 'wanted', buckets: [0] })
     isBusy(true)
@@ -151,7 +151,7 @@ describe('discovery: timer', () => {
     isBusy(false)
     one.random = 0.9
     one.tell({ kind: 'seen', room: '000', member: { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: true } })
-    one.wakes(MEETING_NEWCOMER_MS)
+    one.wakes(DISCOVERY_NEWCOMER_MS)
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'peer 0' })
     isBusy(false)
@@ -167,8 +167,8 @@ describe('discovery: empty buckets', () => {
   /** Returns a machine that lives in a neighbourhood, and has links with its residents. */
   function settled(home: Bits = '000'): Alone {
     const one = new Alone(placed(0))
-    one.livesIn(home, MEETING_OTHERS_LEAST)
-    for (let i = 0; i < MEETING_OTHERS_LEAST; i++)
+    one.livesIn(home, DISCOVERY_OTHERS_MIN)
+    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
     return one
   }
@@ -213,8 +213,8 @@ describe('discovery: empty buckets', () => {
     one.random = 0.9
     expect(one.comesInto('100')).toEqual([{ kind: 'connect', room: '100', peer: 'farther' }])
     expect(one.wakes(1)).toEqual([])
-    expect(names(one.wakes(MEETING_CONNECT_MS))).toEqual(['far'])
-    expect(one.wakes(MEETING_CONNECT_MS)).toEqual([{ kind: 'letGo', peer: 'far' }, leave('100')])
+    expect(names(one.wakes(DISCOVERY_CONNECT_MS))).toEqual(['far'])
+    expect(one.wakes(DISCOVERY_CONNECT_MS)).toEqual([{ kind: 'letGo', peer: 'far' }, leave('100')])
     one.random = 0
     one.tell(WANTED)
     expect(one.tell({ kind: 'linked', peer: 'friend', node: placed(0x80) })).toEqual([])
@@ -224,7 +224,7 @@ describe('discovery: empty buckets', () => {
 
   it('empty bucket: the search continues when another link is finished', () => {
     const one = new Alone(placed(0))
-    one.livesIn('000', MEETING_CONNECTING_MAX)
+    one.livesIn('000', DISCOVERY_CONNECTING_MAX)
     one.tell(WANTED)
     expect(one.comesInto('100')).toEqual([])
     expect(one.tell({ kind: 'linked', peer: 'peer 0', node: placed(0, 0, 1) })).toEqual([

@@ -1,7 +1,7 @@
 // The counters of this isolate since it started. An edge has many isolates, and each counts only its own requests.
 
 import { BreakerTable } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import { CLASS_CALLS_LEAST, OVERLOADED_LATE_SHARE } from '../../../protocol/core/circuit-breaker/limits.ts'
+import { CLASS_CALLS_MIN, OVERLOADED_LATE_SHARE } from '../../../protocol/core/circuit-breaker/limits.ts'
 import { LoadShedder } from '../../../protocol/core/circuit-breaker/load-shedding.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
@@ -55,7 +55,7 @@ export function isSlow(nowMs: number): boolean {
     calls += counts.calls
     late += counts.late
   }
-  return calls >= CLASS_CALLS_LEAST && late >= calls * OVERLOADED_LATE_SHARE
+  return calls >= CLASS_CALLS_MIN && late >= calls * OVERLOADED_LATE_SHARE
 }
 
 let name: string | undefined

@@ -2,7 +2,7 @@
 // its request is traced. Handlers do not notice: their bindings do all of this.
 
 import type { ObjectVerdict } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import type { Outcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
+import type { CallOutcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
 import { BREAKER_OPEN_MS, CALL_TIMEOUT_MS } from '../../../protocol/core/circuit-breaker/limits.ts'
 import { TRACE_HEADER } from '../../../protocol/core/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
@@ -119,7 +119,7 @@ function endOf(error: unknown): CallEnd {
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
 }
 
-const OUTCOME: Readonly<Record<CallEnd, Outcome>> = {
+const OUTCOME: Readonly<Record<CallEnd, CallOutcome>> = {
   succeeded: 'succeeded',
   refused: 'succeeded',
   failed: 'failed',

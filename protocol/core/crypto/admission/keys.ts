@@ -7,7 +7,7 @@ import type { Hash } from '../suite.ts'
 import { SIZES } from '../suite.ts'
 
 /** A shorter secret could be guessed. In base64url these are 43 letters, as `openssl rand 32` gives. */
-export const SECRET_BYTES_LEAST = 32
+export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 
 const DAY_MS = 86_400_000
@@ -29,12 +29,12 @@ export interface KeyRing {
 /** Returns undefined if the setting is too short or not base64url. */
 export function parseSecret(text: string): Uint8Array | undefined {
   const bytes = fromBase64url(text)
-  return bytes === undefined || bytes.length < SECRET_BYTES_LEAST ? undefined : bytes
+  return bytes === undefined || bytes.length < SECRET_BYTES_MIN ? undefined : bytes
 }
 
 export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys> {
-  if (secret.length < SECRET_BYTES_LEAST)
-    throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_LEAST} bytes`)
+  if (secret.length < SECRET_BYTES_MIN)
+    throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
   // Values, not promises: in a Worker, a promise that one request made may never resolve for another.
   const days = new Map<number, Uint8Array>()
@@ -80,7 +80,7 @@ export function optionalSecret(name: string, text: string | undefined): Uint8Arr
   if (text === undefined || text === '') return undefined
   const bytes = parseSecret(text)
   if (bytes === undefined)
-    throw new RangeError(`${name} must be base64url of at least ${SECRET_BYTES_LEAST} bytes`)
+    throw new RangeError(`${name} must be base64url of at least ${SECRET_BYTES_MIN} bytes`)
   return bytes
 }
 

@@ -159,7 +159,7 @@ export class GroupSession {
 
   async #service(from: string, message: ServiceMessage, nowMs: number): Promise<Effects> {
     const hearing = this.#hearing(from, nowMs)
-    if (message.kind === 'said') return hearing.said(message, nowMs)
+    if (message.kind === 'unicast') return hearing.unicast(message, nowMs)
     if (message.kind === 'key') return hearing.key(message, nowMs)
     return [this.#sender.wanted(from, message.id) ?? drop(from, 'unwanted')]
   }

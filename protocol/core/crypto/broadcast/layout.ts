@@ -10,7 +10,7 @@ import { CLASSES, pad, unpad } from './padding.ts'
 /** Numbers are never reused, and differ from those of unencrypted data. */
 export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag
 export const SERVICE = {
-  said: 0xb2, // 32 room tag + 8 key id + 4 counter of the mark + the padded data
+  unicast: 0xb2, // 32 room tag + 8 key id + 4 counter of the mark + the padded data
   key: 0xb3, // 32 room tag + 8 key id + 4 counter + the padded chain key
   want: 0xb4, // 32 room tag + 8 key id + 4 counter + padding
 } as const

@@ -32,7 +32,7 @@ export const BROADCAST_GENERATION_MAX = 2 ** 14
  * more than real ones.
  */
 export const BROADCAST_STEPS_MAX = 256
-export const BROADCAST_STEPS_LEAST = 8
+export const BROADCAST_STEPS_MIN = 8
 /** Keys of one sender that are kept for late frames, and ids of erased ones. Above: the oldest is erased. */
 export const BROADCAST_GENERATIONS_KEPT = 8
 /**

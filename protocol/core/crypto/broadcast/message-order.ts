@@ -18,15 +18,15 @@ interface Generation {
   untilMs: number | undefined
 }
 
-interface Said {
-  readonly kind: 'said'
+interface Unicast {
+  readonly kind: 'unicast'
   readonly data: Uint8Array
   readonly mark: Position
 }
 
 export class MessageOrder {
   readonly #budget: BufferBudget
-  #items: (Generation | Said)[] = []
+  #items: (Generation | Unicast)[] = []
   #erased: Uint8Array[] = []
 
   constructor(budget: BufferBudget) {
@@ -57,7 +57,7 @@ export class MessageOrder {
   /** Adds a broadcast from the link. If there is no space to let it wait, everything before it ends, and it is delivered at once. */
   say(data: Uint8Array, mark: Position, nowMs: number): readonly Uint8Array[] {
     if (!this.#budget.take(data.length)) return [...this.#pass(this.#items.length), data]
-    this.#append({ kind: 'said', data, mark }, nowMs)
+    this.#append({ kind: 'unicast', data, mark }, nowMs)
     return this.settle(nowMs)
   }
 
@@ -81,7 +81,7 @@ export class MessageOrder {
     return this.#items.filter((item) => item.kind === 'generation')
   }
 
-  #append(item: Generation | Said, nowMs: number): void {
+  #append(item: Generation | Unicast, nowMs: number): void {
     const last = this.#items.at(-1)
     if (last?.kind === 'generation') last.untilMs = nowMs + BROADCAST_ORDER_MS
     this.#items.push(item)
@@ -92,22 +92,22 @@ export class MessageOrder {
     const [first, next] = this.#items
     if (first?.kind !== 'generation') return first !== undefined
     if (first.untilMs !== undefined && first.untilMs <= nowMs) return true
-    if (next?.kind !== 'said') return false
+    if (next?.kind !== 'unicast') return false
     return !equalBytes(next.mark.id, first.chain.id) || first.chain.counter >= next.mark.counter
   }
 
   /** Removes the first items, and returns the broadcasts from the link among them. */
   #pass(count: number): readonly Uint8Array[] {
-    const said: Uint8Array[] = []
+    const messages: Uint8Array[] = []
     for (const item of this.#items.splice(0, count)) {
-      if (item.kind === 'said') {
+      if (item.kind === 'unicast') {
         this.#budget.give(item.data.length)
-        said.push(item.data)
+        messages.push(item.data)
       } else {
         item.chain.erase()
         this.#erased = [...this.#erased, item.chain.id].slice(-BROADCAST_GENERATIONS_KEPT)
       }
     }
-    return said
+    return messages
   }
 }

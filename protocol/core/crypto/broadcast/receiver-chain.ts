@@ -6,7 +6,7 @@ import type { Suite } from '../suite.ts'
 import type { BroadcastDrop } from './drops.ts'
 import { messageKey, nextChain } from './key-chain.ts'
 import type { Position, SealedFrame } from './layout.ts'
-import { BROADCAST_STEPS_LEAST, BROADCAST_STEPS_MAX } from './limits.ts'
+import { BROADCAST_STEPS_MAX, BROADCAST_STEPS_MIN } from './limits.ts'
 
 export class ReceiverChain {
   readonly id: Uint8Array
@@ -50,7 +50,7 @@ export class ReceiverChain {
     const there = await this.#walk(counter - this.#counter)
     const { key, nonce } = await messageKey(this.#suite, there)
     const padded = await key.open(nonce, aad, sealed)
-    if (padded === undefined) this.#reach = Math.max(BROADCAST_STEPS_LEAST, this.#reach >>> 1)
+    if (padded === undefined) this.#reach = Math.max(BROADCAST_STEPS_MIN, this.#reach >>> 1)
     else this.#stand(await nextChain(this.#suite.hash, there), counter + 1)
     wipe(there)
     return padded ?? 'unopened'

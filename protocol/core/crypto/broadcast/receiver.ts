@@ -94,7 +94,7 @@ export class BroadcastReceiver {
     return []
   }
 
-  said({ body, ...mark }: ServiceMessage, nowMs: number): Effects {
+  unicast({ body, ...mark }: ServiceMessage, nowMs: number): Effects {
     return this.#deliver('link', this.#order.say(body, mark, nowMs))
   }
 
@@ -183,8 +183,8 @@ export class BroadcastReceiver {
     return messages
   }
 
-  #deliver(by: 'link' | 'room', said: readonly Uint8Array[]): Effects {
-    return said.map((data) => ({ kind: 'deliver', from: this.from, data, by }))
+  #deliver(by: 'link' | 'room', messages: readonly Uint8Array[]): Effects {
+    return messages.map((data) => ({ kind: 'deliver', from: this.from, data, by }))
   }
 
   #drop(reason: BroadcastDrop): BroadcastEffect {

@@ -73,7 +73,7 @@ export class BroadcastSender {
   #sayToEach(data: Uint8Array): readonly BroadcastEffect[] {
     return [...this.#members].map((member) => {
       const mark = this.#given.has(member) ? this.#mark : NO_MARK
-      return this.#service(member, 'said', mark, data)
+      return this.#service(member, 'unicast', mark, data)
     })
   }
 

@@ -64,7 +64,7 @@ function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Ar
   }
   for (const { address, session } of [initiator, responder]) {
     if (!Number.isInteger(address) || address < 0 || address > ADDRESS_MAX)
-      throw new RangeError(`${address} is no address of a member`)
+      throw new RangeError(`${address} is not a member address`)
     if (session.length !== SESSION_BYTES) throw new RangeError(`a session has ${SESSION_BYTES} bytes`)
     writer.u32(address).bytes(session)
   }

@@ -31,7 +31,7 @@ function copyOf({ m1, secret }: Hello): Hello {
   return { m1, secret: { ...secret, seed: secret.seed.slice() } }
 }
 
-export interface Dialling {
+export interface InitiatorOptions {
   readonly identity: Identity
   /** The PeerId of the other peer, as 32 bytes. */
   readonly peer: Uint8Array
@@ -67,11 +67,11 @@ export class Initiator {
   /** Send this, and repeat it until an answer comes. */
   readonly m1: Uint8Array
   readonly #suite: Suite
-  readonly #dialling: Dialling
+  readonly #dialling: InitiatorOptions
   readonly #h1: Promise<Uint8Array>
   #state: State
 
-  static async start(suite: Suite, dialling: Dialling): Promise<Initiator> {
+  static async start(suite: Suite, dialling: InitiatorOptions): Promise<Initiator> {
     const { peer } = dialling
     if (peer.length !== SIZES.hash) throw new RangeError('a peer id has 32 bytes')
     const [binding, { m1, secret }] = await Promise.all([
@@ -85,7 +85,7 @@ export class Initiator {
 
   private constructor(
     suite: Suite,
-    dialling: Dialling,
+    dialling: InitiatorOptions,
     m1: Uint8Array,
     h1: Promise<Uint8Array>,
     secret: SecretKey,

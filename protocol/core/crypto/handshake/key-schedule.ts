@@ -30,7 +30,7 @@ export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
  * Returns a copy of the secret and erases the original. Throws if it is already erased. So no secret is used twice, which would repeat
  * nonces, and no key is made of zeros.
  */
-export function take(secret: Uint8Array): Uint8Array {
+export function takeSecret(secret: Uint8Array): Uint8Array {
   if (secret.every((byte) => byte === 0)) throw new TypeError('this secret was taken or erased before')
   const ours = secret.slice()
   wipe(secret)

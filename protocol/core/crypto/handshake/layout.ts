@@ -8,7 +8,7 @@ const MAGIC = utf8('WPH1')
 const NO_FLAGS = 0
 export const RANDOM_BYTES = 32
 export const LINK_ID_BYTES = 16
-export const MAC_BYTES = SIZES.hash
+export const HANDSHAKE_MAC_BYTES = SIZES.hash
 
 export const TYPE = { m1: 1, m2: 2, m3: 3, join: 4, accept: 5 } as const
 export type MessageType = keyof typeof TYPE
@@ -28,8 +28,8 @@ export const LENGTH = {
   m1: HEAD + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
   m2: COVERED.m2 + BOX, // 6435
   m3: COVERED.m3 + BOX, // 5283
-  join: COVERED.join + MAC_BYTES, // 88
-  accept: COVERED.accept + MAC_BYTES, // 88
+  join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
+  accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
 } as const
 
 /** Returns the type of a message by its length and first bytes. Undefined for other messages. */

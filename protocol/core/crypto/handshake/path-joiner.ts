@@ -6,7 +6,7 @@ import { equalMacs } from '../equal-macs.ts'
 import { concat, type Suite } from '../suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type Dropped, dropped } from './drops.ts'
-import { expand, take, wipe } from './key-schedule.ts'
+import { expand, takeSecret, wipe } from './key-schedule.ts'
 import { PATH_ACCEPT, PATH_JOIN } from './labels.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
 import { other, type Role, type Session } from './session.ts'
@@ -60,7 +60,7 @@ export class PathJoiner {
   constructor(suite: Suite, session: Joinable) {
     this.#suite = suite
     this.#link = { role: session.role, link: session.link.slice() }
-    this.#key = take(session.paths)
+    this.#key = takeSecret(session.paths)
     this.#next = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
   }
 

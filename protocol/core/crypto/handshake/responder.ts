@@ -11,7 +11,7 @@ import { NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './labels.ts'
 import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
 import { makeSession, type Session } from './session.ts'
 
-export interface Answering {
+export interface ResponderOptions {
   readonly identity: Identity
   readonly binding: Binding
   /** Returns false if no handshake can be answered now. Called before any public-key operation. */
@@ -36,15 +36,15 @@ type State = { readonly kind: 'listening' } | Answered | { readonly kind: 'close
 
 export class Responder {
   readonly #suite: Suite
-  readonly #answering: Answering
+  readonly #answering: ResponderOptions
   readonly #binding: Uint8Array
   #state: State = { kind: 'listening' }
 
-  static async listen(suite: Suite, answering: Answering): Promise<Responder> {
+  static async listen(suite: Suite, answering: ResponderOptions): Promise<Responder> {
     return new Responder(suite, answering, await encodeBinding(suite.hash, answering.binding))
   }
 
-  private constructor(suite: Suite, answering: Answering, binding: Uint8Array) {
+  private constructor(suite: Suite, answering: ResponderOptions, binding: Uint8Array) {
     this.#suite = suite
     this.#answering = answering
     this.#binding = binding
@@ -54,7 +54,7 @@ export class Responder {
   async receive(bytes: Uint8Array): Promise<ResponderAnswer> {
     const received = bytes.slice()
     const box = readM3(received)
-    return box === undefined ? this.#dialled(received) : this.#told(box)
+    return box === undefined ? this.#receiveM1(received) : this.#receiveM3(box)
   }
 
   /** Erases the remaining secrets. */
@@ -63,7 +63,7 @@ export class Responder {
     this.#state = { kind: 'closed' }
   }
 
-  async #dialled(received: Uint8Array): Promise<ResponderAnswer> {
+  async #receiveM1(received: Uint8Array): Promise<ResponderAnswer> {
     const state = this.#state
     const publicKey = readM1(received)
     if (publicKey === undefined) return dropped('malformed')
@@ -102,7 +102,7 @@ export class Responder {
     return writeAuth({ publicKey, signature })
   }
 
-  async #told(box: Uint8Array): Promise<ResponderAnswer> {
+  async #receiveM3(box: Uint8Array): Promise<ResponderAnswer> {
     const state = this.#state
     if (state.kind !== 'answered') return dropped('unexpected')
     const { hash, aead, signatures } = this.#suite

@@ -7,7 +7,7 @@
 
 import { REKEY_BYTES, REKEY_MS } from '../../key-exchange/limits.ts'
 import { equalBytes } from '../../wire/bytes.ts'
-import { expand, take, wipe } from '../handshake/key-schedule.ts'
+import { expand, takeSecret, wipe } from '../handshake/key-schedule.ts'
 import { REKEY, ROOT, TRAFFIC_INITIATOR, TRAFFIC_RESPONDER } from '../handshake/labels.ts'
 import { type SecretKey, secretKey } from '../handshake/secret-key.ts'
 import { other, type Session } from '../handshake/session.ts'
@@ -53,7 +53,7 @@ export class KeyUpdater {
     this.#suite = suite
     this.#layer = layer
     this.#role = session.role
-    this.#root = take(session.root)
+    this.#root = takeSecret(session.root)
     this.#sinceMs = nowMs
   }
 

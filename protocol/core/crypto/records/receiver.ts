@@ -9,7 +9,7 @@ import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from 
 /** Old keys are erased after this time. No record takes longer, on any path. */
 export const OLD_EPOCH_MS = 30_000
 
-export interface Opened {
+export interface OpenedRecord {
   readonly kind: 'opened'
   readonly type: RecordType
   readonly body: Uint8Array
@@ -68,7 +68,7 @@ export class RecordReceiver {
     ordered: boolean,
     record: Uint8Array,
     nowMs: number,
-  ): Promise<Opened | DroppedRecord> {
+  ): Promise<OpenedRecord | DroppedRecord> {
     this.sweep(nowMs)
     const header = readHeader(record)
     if (header === undefined) return drop('malformed')

@@ -1,18 +1,18 @@
 // Encrypts and decrypts everything that a link sends after its handshake, on all its paths. Calls
 // are queued, so records leave in the order of the calls.
 
-import { take, wipe } from '../handshake/key-schedule.ts'
+import { takeSecret, wipe } from '../handshake/key-schedule.ts'
 import type { Session } from '../handshake/session.ts'
 import type { Suite } from '../suite.ts'
 import type { RecordType } from './layout.ts'
-import { type DroppedRecord, type Opened, RecordReceiver } from './receiver.ts'
+import { type DroppedRecord, type OpenedRecord, RecordReceiver } from './receiver.ts'
 import { RecordSender } from './sender.ts'
 
 /**
  * Part of a path with its own keys and sequence numbers. A record does not name its channel. The receiver knows where it arrived.
  * `ordered`: true only for channels that are reliable and in order.
  */
-export interface Channel {
+export interface RecordChannel {
   readonly path: number
   readonly lane: number
   readonly ordered: boolean
@@ -39,8 +39,8 @@ export class RecordLayer {
 
   /** Takes over the session's traffic secrets, so a session has one record layer. */
   constructor(suite: Suite, session: Pick<Session, 'send' | 'receive'>) {
-    this.#sending = new RecordSender(suite, take(session.send))
-    this.#receiving = new RecordReceiver(suite, take(session.receive))
+    this.#sending = new RecordSender(suite, takeSecret(session.send))
+    this.#receiving = new RecordReceiver(suite, takeSecret(session.receive))
   }
 
   /** Bytes sent and received since the last new secret. */
@@ -58,7 +58,7 @@ export class RecordLayer {
   }
 
   /** Encrypts a record. Rejects if the link or the path is closed. Do not change `body` before the promise settles. */
-  seal(channel: Channel, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
+  seal(channel: RecordChannel, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
     const number = numberOf(channel)
     const sealed = this.#seals.then(() => {
       if (this.#closed || this.#over.has(channel.path)) throw new TypeError('this link or path is closed')
@@ -70,11 +70,11 @@ export class RecordLayer {
   }
 
   /** Decrypts a record. Never rejects, whatever the bytes are. Do not change them before the promise resolves. */
-  open(channel: Channel, bytes: Uint8Array, nowMs: number): Promise<Opened | DroppedRecord> {
+  open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | DroppedRecord> {
     const number = numberOf(channel)
     // Copied if it is a small part of a large message, which would otherwise stay in memory.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
-    const opened = this.#opens.then(async (): Promise<Opened | DroppedRecord> => {
+    const opened = this.#opens.then(async (): Promise<OpenedRecord | DroppedRecord> => {
       if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
       const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
       if (result.kind === 'opened') this.#bytes += result.body.length
@@ -134,7 +134,7 @@ export class RecordLayer {
   }
 }
 
-function numberOf({ path, lane }: Channel): number {
+function numberOf({ path, lane }: RecordChannel): number {
   const good = (value: number, most: number) => Number.isInteger(value) && value >= 0 && value <= most
   if (!good(path, PATH_MAX) || !good(lane, LANE_MAX))
     throw new RangeError(`there is no channel ${lane} of a path ${path}`)

@@ -2,7 +2,7 @@
 // fewer records for each frame.
 
 import { type Pieces, packMessage } from '../../wire/batch.ts'
-import type { Channel, RecordLayer } from './record-layer.ts'
+import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
 const NOTHING = new Uint8Array()
 /** Smaller bodies get memory of their own, because most links never send larger ones. */
@@ -10,7 +10,7 @@ const SHARED_FROM_BYTES = 16 * 1024
 
 export class RecordWriter {
   readonly #layer: RecordLayer
-  readonly #channel: Channel
+  readonly #channel: RecordChannel
   readonly #bytesMax: number
   readonly #send: (record: Uint8Array) => void
   readonly #nowMs: () => number
@@ -24,7 +24,7 @@ export class RecordWriter {
   /** Calls `send` with records in order, and never after `close()`. */
   constructor(
     layer: RecordLayer,
-    channel: Channel,
+    channel: RecordChannel,
     bytesMax: number,
     send: (record: Uint8Array) => void,
     nowMs: () => number,

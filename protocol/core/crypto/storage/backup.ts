@@ -9,7 +9,7 @@ import { fromBase64url } from '../../wire/base64url-decoder.ts'
 import { equalBytes } from '../../wire/bytes.ts'
 import { checkSize, concat, type Hash } from '../suite.ts'
 import { IDENTITY_BACKUP_LABEL } from './labels.ts'
-import { type Keeping, LOCKED_OVERHEAD_BYTES, lockBox, unlockBox } from './passphrase-encryption.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 import { ROOT_SEED_BYTES } from './root.ts'
 
 const PREFIX = 'waypost-backup-'
@@ -20,7 +20,11 @@ const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 /** `damaged`: the text was changed. `newer`: a later version made it. */
 export type BackupProblem = 'damaged' | 'newer' | 'wrong-passphrase'
 
-export async function makeBackup(keeping: Keeping, root: Uint8Array, passphrase: string): Promise<string> {
+export async function makeBackup(
+  keeping: StorageCrypto,
+  root: Uint8Array,
+  passphrase: string,
+): Promise<string> {
   checkSize(root, ROOT_SEED_BYTES)
   const box = await lockBox(keeping, passphrase, IDENTITY_BACKUP_LABEL, root)
   return VERSION_1 + toBase64url(concat([box, await checkOf(keeping.suite.hash, box)]))
@@ -28,7 +32,7 @@ export async function makeBackup(keeping: Keeping, root: Uint8Array, passphrase:
 
 /** Returns the root seed, or the problem. Ignores white space, because mail programs wrap lines. */
 export async function openBackup(
-  keeping: Keeping,
+  keeping: StorageCrypto,
   text: string,
   passphrase: string,
 ): Promise<Uint8Array | BackupProblem> {

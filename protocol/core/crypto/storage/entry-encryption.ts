@@ -12,7 +12,7 @@ import { toBase64url } from '../../wire/base64url.ts'
 import { Reader, utf8, Writer } from '../../wire/bytes.ts'
 import { concat, SIZES } from '../suite.ts'
 import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from './labels.ts'
-import type { Keeping } from './passphrase-encryption.ts'
+import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
   /** Returns where a key is stored. For a key that ends in '/': what the places of all keys below it begin with. */
@@ -28,7 +28,7 @@ const NUMBER = /^(0|[1-9]\d{0,14})$/
 const FOLDERS_REMEMBERED = 1_000
 
 export async function entryEncryption(
-  { subtle, suite }: Keeping,
+  { subtle, suite }: StorageCrypto,
   storageKey: Uint8Array,
 ): Promise<EntryEncryption> {
   const { hash, random } = suite

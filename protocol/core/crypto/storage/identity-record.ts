@@ -12,7 +12,7 @@ import { utf8 } from '../../wire/bytes.ts'
 import type { SubtleKey } from '../subtle-crypto.ts'
 import { concat, SIZES } from '../suite.ts'
 import { KEPT_IDENTITY_LABEL } from './labels.ts'
-import { type Keeping, LOCKED_OVERHEAD_BYTES, lockBox, unlockBox } from './passphrase-encryption.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 import { ROOT_SEED_BYTES } from './root.ts'
 
 export interface Secrets {
@@ -21,7 +21,7 @@ export interface Secrets {
 }
 
 /** The public part of a stored identity. */
-export interface About {
+export interface IdentityMetadata {
   readonly name: string
   /** The 32 bytes of its PeerId. */
   readonly id: Uint8Array
@@ -41,9 +41,9 @@ export function sealedBytes(locked: boolean): number {
 
 /** Needs a passphrase if `about.locked` is true. */
 export async function sealSecrets(
-  keeping: Keeping,
+  keeping: StorageCrypto,
   deviceKey: SubtleKey,
-  about: About,
+  about: IdentityMetadata,
   secrets: Secrets,
   passphrase: string | undefined,
 ): Promise<Uint8Array> {
@@ -60,9 +60,9 @@ export async function sealSecrets(
 export type OpenProblem = 'damaged' | 'locked' | 'wrong-passphrase'
 
 export async function openSecrets(
-  keeping: Keeping,
+  keeping: StorageCrypto,
   deviceKey: SubtleKey,
-  about: About,
+  about: IdentityMetadata,
   sealed: Uint8Array,
   passphrase: string | undefined,
 ): Promise<Secrets | OpenProblem> {
@@ -85,7 +85,7 @@ export async function openSecrets(
   return secrets
 }
 
-function boundTo({ name, id, locked }: About): Uint8Array {
+function boundTo({ name, id, locked }: IdentityMetadata): Uint8Array {
   return concat([KEPT_IDENTITY_LABEL, Uint8Array.of(0, locked ? 1 : 0), id, utf8(name)])
 }
 

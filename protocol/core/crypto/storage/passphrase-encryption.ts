@@ -10,7 +10,7 @@ import { SIZES, type Suite } from '../suite.ts'
 import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from './limits.ts'
 
 /** The functions that encryption needs, from the host. */
-export interface Keeping {
+export interface StorageCrypto {
   readonly subtle: Subtle
   readonly suite: Suite
 }
@@ -23,7 +23,7 @@ export const LOCKED_OVERHEAD_BYTES = 4 + SALT_BYTES + SIZES.tag
 const NONCE = new Uint8Array(SIZES.nonce)
 
 export async function lockBox(
-  { subtle, suite }: Keeping,
+  { subtle, suite }: StorageCrypto,
   passphrase: string,
   about: Uint8Array,
   secret: Uint8Array,
@@ -37,7 +37,7 @@ export async function lockBox(
 
 /** Returns undefined if the passphrase is wrong, or the box is damaged. */
 export async function unlockBox(
-  { subtle, suite }: Keeping,
+  { subtle, suite }: StorageCrypto,
   passphrase: string,
   about: Uint8Array,
   box: Uint8Array,

@@ -1,18 +1,18 @@
-// Edges that peers told of (protocol/peer-exchange/), as they are stored with the identity, and the order in which other edges are tried.
+// Stores and ranks the edges that peers referred this client to. See protocol/peer-exchange/.
 
 import {
-  TOLD_EDGE_KEPT_MS,
-  TOLD_EDGE_TELLERS_MAX,
-  TOLD_EDGES_KEPT_MAX,
+  EDGE_REFERRERS_MAX,
+  REFERRED_EDGE_KEPT_MS,
+  REFERRED_EDGES_KEPT_MAX,
 } from '../../../protocol/core/failover/limits.ts'
+import type { ReferredEdge } from '../../../protocol/core/referred-edge.ts'
 import { rendezvousOrder } from '../../../protocol/core/rendezvous-hash.ts'
-import type { ToldEdge } from '../../../protocol/core/told-edge.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeClient } from './edge.ts'
 import { edgeUrl } from './edge-info.ts'
 
-const placeOf = (network: string) => `told edges ${network}`
+const storageKey = (network: string) => `told edges ${network}`
 
 /** Returns false if the client may contact only edges that the application named. An edge sees the client's IP address and its token. */
 export function mayUseLearntEdges(client: EdgeClient): boolean {
@@ -20,42 +20,48 @@ export function mayUseLearntEdges(client: EdgeClient): boolean {
 }
 
 /** Skips entries that are damaged or too old. */
-export async function readToldEdges(
+export async function readReferredEdges(
   store: Pick<Storage, 'get'>,
   network: string,
   isSecure: boolean,
   nowMs: number,
-): Promise<readonly ToldEdge[]> {
-  const bytes = await store.get(placeOf(network)).catch(() => undefined)
+): Promise<readonly ReferredEdge[]> {
+  const bytes = await store.get(storageKey(network)).catch(() => undefined)
   const kept = bytes === undefined ? undefined : listIn(bytes)
-  return (kept ?? []).slice(0, TOLD_EDGES_KEPT_MAX).flatMap((one) => {
-    const { url, tellers, toldAtMs } = (one ?? {}) as Partial<Record<keyof ToldEdge, unknown>>
+  return (kept ?? []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((one) => {
+    const { url, tellers: referrers, toldAtMs: referredAtMs } = (one ?? {}) as Record<string, unknown>
     const read = edgeUrl(url, isSecure)
-    if (read === undefined || !isTexts(tellers) || typeof toldAtMs !== 'number') return []
-    if (nowMs - toldAtMs >= TOLD_EDGE_KEPT_MS) return []
-    return [{ url: read, tellers: tellers.slice(0, TOLD_EDGE_TELLERS_MAX), toldAtMs }]
+    if (read === undefined || !isTexts(referrers) || typeof referredAtMs !== 'number') return []
+    if (nowMs - referredAtMs >= REFERRED_EDGE_KEPT_MS) return []
+    return [{ url: read, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
   })
 }
 
 /** Does nothing if the device cannot store them. */
-export async function keepToldEdges(
+export async function storeReferredEdges(
   store: Pick<Storage, 'commit'>,
   network: string,
-  edges: readonly ToldEdge[],
+  edges: readonly ReferredEdge[],
 ): Promise<void> {
-  await store.commit(new Map([[placeOf(network), utf8(JSON.stringify(edges))]])).catch(() => {})
+  // Devices already hold entries with these field names.
+  const stored = edges.map((edge) => ({
+    url: edge.url,
+    tellers: edge.referrers,
+    toldAtMs: edge.referredAtMs,
+  }))
+  await store.commit(new Map([[storageKey(network), utf8(JSON.stringify(stored))]])).catch(() => {})
 }
 
 /**
  * Returns edges that several peers named before those that one peer named. Otherwise an attacker could invent an address that comes first.
  */
-export function inTurn(edges: readonly ToldEdge[], network: string): readonly string[] {
-  const ranked = (some: readonly ToldEdge[]) =>
+export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
+  const ranked = (some: readonly ReferredEdge[]) =>
     rendezvousOrder(
       some.map(({ url }) => url),
       network,
     )
-  const isOfSeveral = ({ tellers }: ToldEdge) => tellers.length > 1
+  const isOfSeveral = ({ referrers }: ReferredEdge) => referrers.length > 1
   return [...ranked(edges.filter(isOfSeveral)), ...ranked(edges.filter((edge) => !isOfSeveral(edge)))]
 }
 

@@ -1,4 +1,4 @@
-// Connects features to one client: gives each its host, and brings it the messages of its name.
+// Connects features to one client: creates the `FeatureHost` of each, and routes messages by feature name.
 
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
@@ -30,7 +30,7 @@ interface Feature {
 /** Returns what the feature of this name may use of the client. Later calls return the same host. */
 export function hostOf(waypost: object, feature: string): FeatureHost {
   const client = clientOf(waypost)
-  client.features ??= new FeatureHosts(client)
+  client.features ??= new FeatureRegistry(client)
   return client.features.hostOf(feature)
 }
 
@@ -48,7 +48,7 @@ export function perPeer(
   }
 }
 
-export class FeatureHosts implements ClientFeatures {
+export class FeatureRegistry implements ClientFeatures {
   away: AwayHandler | undefined
   media: MediaHandler | undefined
   readonly #client: WaypostClient
