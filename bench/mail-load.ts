@@ -12,7 +12,7 @@ import { ACCESS } from '../protocol/mail/crypto/labels.ts'
 import { dayOf } from '../protocol/mail/crypto/put-proof.ts'
 import { MAIL_FRAME } from '../protocol/mail/frame-types.ts'
 import { encodeMail, encodePutRequest, type PutRequest, tryDecodeMail } from '../protocol/mail/frames.ts'
-import { MAILBOX_WINDOW_BYTES_MOST, MAILBOX_WINDOW_LETTERS_MOST } from '../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from '../protocol/mail/mailbox/limits.ts'
 import { mailSubprotocols } from '../protocol/mail/mailbox/upgrade-headers.ts'
 import { type MailOwner, newEnvelope, newOwner } from '../test/mail/participants.ts'
 import { passFor } from '../test/support/passes.ts'
@@ -161,7 +161,7 @@ class OurMailbox implements LoadedMailbox {
   }
 
   async #drainBySocket(count: number): Promise<void> {
-    const window = { letters: MAILBOX_WINDOW_LETTERS_MOST, bytes: MAILBOX_WINDOW_BYTES_MOST }
+    const window = { envelopes: MAILBOX_WINDOW_ENVELOPES_MAX, bytes: MAILBOX_WINDOW_BYTES_MAX }
     const hello = { kind: 'hello', version: WIRE_VERSION, ...window, cursor: new Uint8Array() } as const
     const offered = mailSubprotocols(hello, this.#pass).join(', ')
     const socket = await openSocket(this.#server.port, this.#path, { 'Sec-WebSocket-Protocol': offered })
@@ -171,10 +171,10 @@ class OurMailbox implements LoadedMailbox {
       socket.onClose = () => reject(new Error('closed before all letters had come'))
       socket.onMessage = (message) => {
         for (const frame of framesOf(message)) {
-          if (frame[0] === MAIL_FRAME.letter) {
+          if (frame[0] === MAIL_FRAME.envelope) {
             ids.push(frame.slice(1, 17))
             if (++read < count && ids.length < BATCH) continue
-            socket.send(encodeMail({ kind: 'took', ids }))
+            socket.send(encodeMail({ kind: 'ack', ids }))
             ids = []
             // The mailbox answers this frame after it has deleted the last batch, if only with a refusal.
             if (read === count) socket.send(Uint8Array.of(MAIL_FRAME.ready))

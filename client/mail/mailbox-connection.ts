@@ -17,7 +17,7 @@ import { MachineRunner, oncePerMicrotask } from '../core/machine-runner.ts'
 export interface MailboxListener {
   /** The mailbox is connected. It says how many envelopes and one-time prekeys it has. */
   ready(stored: number, prekeysLeft: number): void
-  /** Each envelope comes once. The input `took` deletes it from the mailbox. */
+  /** Each envelope comes once. The input `ack` deletes it from the mailbox. */
   received(envelopes: readonly ReceivedEnvelope[]): void
   /** The mailbox has few one-time prekeys left. */
   prekeysLeft(left: number): void
@@ -59,7 +59,7 @@ export class MailboxConnection {
 
   give(input: MailboxClientInput): void {
     this.#runner.give(input)
-    if (input.kind === 'took') this.#endTurn()
+    if (input.kind === 'ack') this.#endTurn()
   }
 
   #perform(effect: MailboxClientEffect): void {
@@ -69,8 +69,8 @@ export class MailboxConnection {
       case 'ready':
         this.#sockets.changed(true)
         return this.#listener.ready(effect.stored, effect.oneTimeLeft)
-      case 'letters':
-        return this.#listener.received(effect.letters)
+      case 'envelopes':
+        return this.#listener.received(effect.envelopes)
       case 'prekeysLeft':
         return this.#listener.prekeysLeft(effect.left)
       case 'interrupted':

@@ -100,7 +100,7 @@ export class Mailboxes {
   delete(ids: readonly Uint8Array[]): void {
     for (const { connection } of this.#mailboxes.values()) {
       const own = ids.filter((id) => connection.holds(id))
-      if (own.length > 0) connection.give({ kind: 'took', ids: own })
+      if (own.length > 0) connection.give({ kind: 'ack', ids: own })
     }
   }
 

@@ -8,7 +8,7 @@ import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
@@ -315,7 +315,7 @@ export class Outbox {
         if (typeof proof === 'string') return areAll ? await refused(proof, 0) : retryLater()
         if (typeof proof === 'number') return retryLater(proof)
         const request = { priority: record.priority, ttlS, proof, envelope }
-        const answer = await api.put(mailbox, request, digest.subarray(0, LETTER_ID_BYTES))
+        const answer = await api.put(mailbox, request, digest.subarray(0, ENVELOPE_ID_BYTES))
         if (answer.kind === 'stored') return await this.#stored(id, message, index)
         const { reason, retryAfterMs } = answer
         if (reason === 'no-such-mailbox' && !isLast) continue

@@ -14,7 +14,7 @@ import {
   unpackPrekeys,
 } from '../../protocol/mail/crypto/serialization.ts'
 import { type Correspondence, newCorrespondence } from '../../protocol/mail/crypto/session-record.ts'
-import { MAIL_PEERS_MAX, MAIL_TOLD_MAX } from '../../protocol/mail/device-limits.ts'
+import { MAIL_PEERS_MAX, MAIL_UNSENT_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import type { MailReceipt } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import type { Storage } from '../core/identity/storage.ts'
@@ -181,7 +181,7 @@ export class MailState {
   /** `read` replaces `delivered`, because it implies it. */
   addReceipt(id: PeerId, receipt: MailReceipt, changes: Changes): void {
     const receipts = [...this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id)), receipt]
-    this.#setReceipts(id, receipts.slice(-MAIL_TOLD_MAX), changes)
+    this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
   }
 
   removeReceipts(id: PeerId, receipts: readonly MailReceipt[], changes: Changes): void {

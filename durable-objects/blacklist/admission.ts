@@ -38,7 +38,7 @@ export class BlacklistAdmission implements PeerAdmission {
   }
 
   /** Checks a peer that sends messages again every half minute. A peer that only listens does no harm. */
-  heard(peer: Uint8Array): void {
+  peerActive(peer: Uint8Array): void {
     const nowMs = Date.now()
     if (nowMs - (judgedAtMs.get(peer) ?? 0) < JUDGED_EVERY_MS) return
     judgedAtMs.set(peer, nowMs)

@@ -53,8 +53,8 @@ export class Blacklist extends EdgeObject<unknown> {
   list(peer: Uint8Array, terms: AdminTerms): Listing | undefined {
     const id = peerIdText(peer)
     const listed = this.#receive({ kind: 'list', id, terms }).find((effect) => effect.kind === 'listed')
-    const { note = '', ...said } = terms
-    if (listed !== undefined) this.#log({ atMs: Date.now(), act: 'list', id, by: 'admin', ...said, note })
+    const { note = '', ...details } = terms
+    if (listed !== undefined) this.#log({ atMs: Date.now(), act: 'list', id, by: 'admin', ...details, note })
     return listed?.listing
   }
 

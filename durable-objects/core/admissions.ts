@@ -17,8 +17,8 @@ export class Admissions implements PeerAdmission {
     return Promise.all(answers).then((known) => known.find(isRefusal))
   }
 
-  heard(peer: Uint8Array): void {
-    for (const each of this.#all) each.heard(peer)
+  peerActive(peer: Uint8Array): void {
+    for (const each of this.#all) each.peerActive(peer)
   }
 
   dropped(peer: Uint8Array, reason: string): void {

@@ -57,7 +57,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()
     const called = (this as unknown as Record<string, Method | undefined>)[method]
-    if (typeof called !== 'function') throw new TypeError(`nothing is called ${method} here`)
+    if (typeof called !== 'function') throw new TypeError(`unknown method ${method} here`)
     const answer = await called.apply(this, [...args])
     return { answer, beganAtMs, endedAtMs: Date.now() }
   }

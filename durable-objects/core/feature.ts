@@ -34,7 +34,7 @@ export interface PeerAdmission {
   /** Returns undefined if the peer may connect. The answer is a promise only if another object must be asked. */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
   /** A connected peer sent something to other peers. */
-  heard(peer: Uint8Array): void
+  peerActive(peer: Uint8Array): void
   /** Something that a connected peer sent was dropped, or closed its connection. */
   dropped(peer: Uint8Array, reason: string): void
 }

@@ -9,7 +9,7 @@ export function hasTables({ sql }: DurableObjectStorage): boolean {
 }
 
 /** Applies the missing migrations in order, or none if one fails. Never change a published migration: add a new one. */
-export function bringUpToDate(storage: DurableObjectStorage, migrations: readonly string[]): void {
+export function applyMigrations(storage: DurableObjectStorage, migrations: readonly string[]): void {
   storage.transactionSync(() => {
     const { sql } = storage
     if (!hasTables(storage)) sql.exec('CREATE TABLE migrations (number integer PRIMARY KEY NOT NULL)')

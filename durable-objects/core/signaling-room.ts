@@ -218,13 +218,13 @@ export class SignalingRoom extends EdgeObject<Settings> {
    * nothing here.
    */
   #reportToAdmissions({ peer }: Member, effects: readonly RoomEffect[]): void {
-    let isHeard = false
+    let isActive = false
     for (const effect of effects) {
-      isHeard ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
+      isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
       if (effect.kind === 'drop') this.#admissions.dropped(peer, effect.reason)
       if (effect.kind === 'remove' && effect.code === 'flooding') this.#admissions.dropped(peer, effect.code)
     }
-    if (isHeard) this.#admissions.heard(peer)
+    if (isActive) this.#admissions.peerActive(peer)
   }
 
   #observe(effects: readonly RoomEffect[], nowMs: number): void {

@@ -28,7 +28,7 @@ interface Relative {
 
 interface Settings extends ShardSettings, ReportSettings {
   /** Absent in deployments without network statistics. */
-  readonly REGISTRIES?: { getByName(name: string): { heardShard(summary: ShardSummary): Promise<void> } }
+  readonly REGISTRIES?: { getByName(name: string): { reportShard(summary: ShardSummary): Promise<void> } }
   readonly SHARDS: { getByName(name: string): Relative }
 }
 
@@ -100,7 +100,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   get #machine(): ShardMachine<Answer, ChildAnswer> {
-    if (this.#place === undefined) throw new TypeError('this object is no shard')
+    if (this.#place === undefined) throw new TypeError('the name of this object is not a shard name')
     if (this.#made === undefined) {
       this.#made = new ShardMachine(this.#place.prefix, this.#store, this.#config, Math.random)
       this.#monitor = new ShardMonitor(reportEveryMs(this.env), this.#made, Date.now())
@@ -130,7 +130,7 @@ export class DhtShard extends EdgeObject<Settings> {
     if (this.#place === undefined || REGISTRIES === undefined || !this.#monitor?.tells(machine, nowMs)) return
     const registry = registryObjectName(this.#place.network, registryOfShard(this.#place.prefix))
     const summary = this.#monitor.summary(this.#place, machine.gauges(), nowMs)
-    const sent = REGISTRIES.getByName(registry).heardShard(summary)
+    const sent = REGISTRIES.getByName(registry).reportShard(summary)
     this.ctx.waitUntil(sent.catch(() => {}))
   }
 

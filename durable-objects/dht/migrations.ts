@@ -1,11 +1,11 @@
 // A shard's migrations, and what applies them.
 
 /// <reference path="../sql.d.ts" />
-import { bringUpToDate } from '../core/migrations.ts'
+import { applyMigrations } from '../core/migrations.ts'
 import shard from './migrations/0000_shard.sql'
 
 export { hasTables } from '../core/migrations.ts'
 
 export function migrate(storage: DurableObjectStorage): void {
-  bringUpToDate(storage, [shard])
+  applyMigrations(storage, [shard])
 }

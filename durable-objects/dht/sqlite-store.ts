@@ -19,7 +19,7 @@ import type { Key } from '../../protocol/dht/types.ts'
 import { hasTables, migrate } from './migrations.ts'
 import { prepareStatements, type Statements } from './statements.ts'
 
-const THE_ONE = 1
+const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
 const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 const NO_BYTES = new Uint8Array()
@@ -135,7 +135,7 @@ export class SqliteShardStore implements ShardStore {
   }
 
   setState(state: ShardState): void {
-    this.#made.setState.run({ one: THE_ONE, ...state })
+    this.#made.setState.run({ one: SINGLE_ROW_ID, ...state })
   }
 
   splits(): Split[] {

@@ -99,10 +99,10 @@ function recordStatements(db: Database) {
 }
 
 function providerStatements(db: Database) {
-  const isTheOne = and(eq(providers.key, placeholder('key')), eq(providers.peer, placeholder('peer')))
+  const isSingleRow = and(eq(providers.key, placeholder('key')), eq(providers.peer, placeholder('peer')))
   const isHead = eq(heads.id, placeholder('id'))
   return {
-    provider: db.select().from(providers).where(isTheOne).prepare(),
+    provider: db.select().from(providers).where(isSingleRow).prepare(),
     providers: db
       .select()
       .from(providers)
@@ -116,7 +116,7 @@ function providerStatements(db: Database) {
         set: excluded('head', 'place', 'region', 'createdMs', 'expiresAtMs', 'endsAtMs', 'path'),
       })
       .prepare(),
-    removeProvider: db.delete(providers).where(isTheOne).prepare(),
+    removeProvider: db.delete(providers).where(isSingleRow).prepare(),
 
     head: db.select().from(heads).where(isHead).prepare(),
     putHead: db

@@ -5,22 +5,22 @@ import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import type { EnvelopeBatch } from './envelope-batch.ts'
 
 export class BatchCache {
-  readonly #lots = new Map<number, EnvelopeBatch>()
+  readonly #batches = new Map<number, EnvelopeBatch>()
 
   get(place: number): EnvelopeBatch | undefined {
-    const lot = this.#lots.get(place)
-    if (lot !== undefined) this.keep(place, lot)
-    return lot
+    const batch = this.#batches.get(place)
+    if (batch !== undefined) this.keep(place, batch)
+    return batch
   }
 
   /** A batch of one envelope is not cached. */
-  keep(place: number, lot: EnvelopeBatch): void {
-    this.#lots.delete(place)
-    if (lot.heads.length < 2) return
-    this.#lots.set(place, lot)
-    for (const oldest of this.#lots.keys()) {
-      if (this.#lots.size <= PRIORITIES.length) break
-      this.#lots.delete(oldest)
+  keep(place: number, batch: EnvelopeBatch): void {
+    this.#batches.delete(place)
+    if (batch.heads.length < 2) return
+    this.#batches.set(place, batch)
+    for (const oldest of this.#batches.keys()) {
+      if (this.#batches.size <= PRIORITIES.length) break
+      this.#batches.delete(oldest)
     }
   }
 }

@@ -84,8 +84,8 @@ export class MailboxConnections {
       owner.record.state = effect.state
       return this.remember(owner)
     }
-    const { id, priority, hour, envelope } = effect.letter
-    this.send(owner, encodeMail({ kind: 'letter', id, priority, hour, cursor: effect.cursor, envelope }))
+    const { id, priority, hour, envelope } = effect.stored
+    this.send(owner, encodeMail({ kind: 'envelope', id, priority, hour, cursor: effect.cursor, envelope }))
   }
 
   /** Sends all waiting frames, in as few messages as possible. Call this at the end of each event. */

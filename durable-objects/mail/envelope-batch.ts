@@ -5,40 +5,41 @@ import { concat } from '../../protocol/core/crypto/suite.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
 import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
 import { readU48, u48 } from '../../protocol/mail/crypto/layout.ts'
-import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
-import { MAILBOX_LOT_BYTES_MAX, MAILBOX_LOT_LETTERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { MAILBOX_BATCH_BYTES_MAX, MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { EnvelopeHead, StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 
 /** `source 2 ‖ seq 6 ‖ id 16 ‖ priority 1 ‖ stranger 1 ‖ bytes 4 ‖ hour 4 ‖ end 8`. */
-export const HEAD_BYTES = 2 + 6 + LETTER_ID_BYTES + 1 + 1 + 4 + 4 + 8
+export const HEAD_BYTES = 2 + 6 + ENVELOPE_ID_BYTES + 1 + 1 + 4 + 4 + 8
 
 export interface EnvelopeBatch {
   readonly heads: readonly EnvelopeHead[]
   readonly envelopes: Uint8Array
 }
 
-export const EMPTY_LOT: EnvelopeBatch = { heads: [], envelopes: new Uint8Array() }
+export const EMPTY_BATCH: EnvelopeBatch = { heads: [], envelopes: new Uint8Array() }
 
-export function lotOf(letters: readonly StoredEnvelope[]): EnvelopeBatch {
-  const [only] = letters
-  if (only !== undefined && letters.length === 1) return { heads: letters, envelopes: only.envelope }
-  return { heads: letters, envelopes: concat(letters.map(({ envelope }) => envelope)) }
+export function batchOfEnvelopes(all: readonly StoredEnvelope[]): EnvelopeBatch {
+  const [only] = all
+  if (only !== undefined && all.length === 1) return { heads: all, envelopes: only.envelope }
+  return { heads: all, envelopes: concat(all.map(({ envelope }) => envelope)) }
 }
 
 /** Returns as few batches as possible, in order. */
-export function lotsOf(letters: readonly StoredEnvelope[]): readonly EnvelopeBatch[] {
-  const lots: StoredEnvelope[][] = []
+export function splitIntoBatches(all: readonly StoredEnvelope[]): readonly EnvelopeBatch[] {
+  const batches: StoredEnvelope[][] = []
   let room = 0
-  for (const letter of letters) {
-    const last = lots.at(-1)
-    if (last !== undefined && letter.bytes <= room && last.length < MAILBOX_LOT_LETTERS_MAX) last.push(letter)
+  for (const stored of all) {
+    const last = batches.at(-1)
+    if (last !== undefined && stored.bytes <= room && last.length < MAILBOX_BATCH_ENVELOPES_MAX)
+      last.push(stored)
     else {
-      lots.push([letter])
-      room = MAILBOX_LOT_BYTES_MAX
+      batches.push([stored])
+      room = MAILBOX_BATCH_BYTES_MAX
     }
-    room -= letter.bytes
+    room -= stored.bytes
   }
-  return lots.map(lotOf)
+  return batches.map(batchOfEnvelopes)
 }
 
 /** Returns a view. Copy it to keep it. */
@@ -51,15 +52,15 @@ export function envelopeIn({ heads, envelopes }: EnvelopeBatch, seq: number): Ui
   return undefined
 }
 
-export function without(lot: EnvelopeBatch, seqs: ReadonlySet<number>): EnvelopeBatch {
+export function without(batch: EnvelopeBatch, seqs: ReadonlySet<number>): EnvelopeBatch {
   const heads: EnvelopeHead[] = []
   const kept: Uint8Array[] = []
   let at = 0
-  for (const head of lot.heads) {
+  for (const head of batch.heads) {
     const end = at + head.bytes
     if (!seqs.has(head.seq)) {
       heads.push(head)
-      kept.push(lot.envelopes.subarray(at, end))
+      kept.push(batch.envelopes.subarray(at, end))
     }
     at = end
   }
@@ -86,7 +87,7 @@ export function unpackHeads(packed: Uint8Array): readonly EnvelopeHead[] {
     heads.push({
       source: from.u16() || undefined,
       seq: readU48(from),
-      id: from.bytes(LETTER_ID_BYTES),
+      id: from.bytes(ENVELOPE_ID_BYTES),
       priority: PRIORITIES[from.u8()] as Priority,
       sender: from.u8() === 1 ? 'stranger' : 'contact',
       bytes: from.u32(),

@@ -4,7 +4,7 @@ import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 
 interface Row {
   readonly place: number
-  letters: number
+  envelopes: number
 }
 
 /** The change of a row when envelopes are deleted. */
@@ -53,7 +53,7 @@ export class EnvelopeRows {
   }
 
   filled(place: number, heads: readonly EnvelopeHead[]): void {
-    const row = { place, letters: heads.length }
+    const row = { place, envelopes: heads.length }
     for (const { seq } of heads) this.#of.set(seq, row)
   }
 
@@ -67,15 +67,19 @@ export class EnvelopeRows {
       if (seqs === undefined) touched.set(row, new Set([seq]))
       else seqs.add(seq)
     }
-    return [...touched].map(([{ place, letters }, seqs]) => ({ place, seqs, emptied: seqs.size === letters }))
+    return [...touched].map(([{ place, envelopes }, seqs]) => ({
+      place,
+      seqs,
+      emptied: seqs.size === envelopes,
+    }))
   }
 
   /** The envelopes were deleted. */
-  took(touched: readonly Touched[]): void {
+  deleted(touched: readonly Touched[]): void {
     for (const { seqs } of touched) {
       for (const seq of seqs) {
         const row = this.#of.get(seq)
-        if (row !== undefined) row.letters--
+        if (row !== undefined) row.envelopes--
         this.#of.delete(seq)
       }
     }

@@ -35,14 +35,14 @@ export class ProofVerifier {
 
   async verify({ request, audience, address }: Incoming, rules: AccessRules): Promise<Proven | MailRefusal> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
-    const desk = {
+    const context = {
       hash: this.#hash,
       ring: this.#ring,
       mailbox: this.#mailbox,
       // Most puts are from contacts and do not need it.
       resource: request.proof.kind === 'stamp' ? await this.#resource(audience) : NO_RESOURCE,
     }
-    const proven = await verifyProof(desk, request, rules, Date.now())
+    const proven = await verifyProof(context, request, rules, Date.now())
     if (typeof proven === 'string' || proven.sender === 'contact') return proven
     return { ...proven, source: await senderSource(this.#hash, this.#mailbox, address) }
   }

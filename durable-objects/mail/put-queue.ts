@@ -25,7 +25,7 @@ export interface Incoming extends PutOrigin {
 
 export type Verdict = Proven | MailRefusal
 
-export interface DeskHost {
+export interface PutQueueHost {
   verify(incoming: Incoming): Promise<Verdict>
   /** Stores the puts and answers their senders. */
   decide(puts: readonly Put<Answer>[], refused: readonly Refused[]): void
@@ -45,19 +45,19 @@ export const BUSY_RETRY_MS = 250
  */
 const NEAR_MS = 100
 /** After a wait in vain, twice as many near puts must come before the next one, up to this number. */
-const PATIENCE_MAX = 64
+const BACKOFF_PUTS_MAX = 64
 
 export class PutQueue {
-  readonly #host: DeskHost
+  readonly #host: PutQueueHost
   #decidedAtMs = Number.NEGATIVE_INFINITY
   #timerSet = false
-  #patience = 1
+  #backoffPuts = 1
   #nearUntilWait = 1
   #verifying = 0
   #verified: Put<Answer>[] = []
   #refused: Refused[] = []
 
-  constructor(host: DeskHost) {
+  constructor(host: PutQueueHost) {
     this.#host = host
   }
 
@@ -66,11 +66,11 @@ export class PutQueue {
   }
 
   /** True while a sender waits for an answer. */
-  get isSitting(): boolean {
+  get hasPending(): boolean {
     return this.#verifying + this.#verified.length + this.#refused.length > 0
   }
 
-  take(incoming: Incoming): void {
+  add(incoming: Incoming): void {
     if (this.isFull)
       return incoming.answer({ ok: false, reason: 'rate-limited', retryAfterMs: BUSY_RETRY_MS })
     this.#verifying++
@@ -91,12 +91,12 @@ export class PutQueue {
     const waiting = this.#verified.length + this.#refused.length
     if (waiting >= MAILBOX_SHARED_MAX) return this.#flush()
     if (this.#verifying > 0 || this.#timerSet) return
-    if (!this.#mayHaveMoreBehind()) return this.#flush()
+    if (!this.#expectsMore()) return this.#flush()
     this.#timerSet = true
     setTimeout(() => this.#gathered(), 0)
   }
 
-  #mayHaveMoreBehind(): boolean {
+  #expectsMore(): boolean {
     return Date.now() - this.#decidedAtMs <= NEAR_MS && --this.#nearUntilWait <= 0
   }
 
@@ -104,8 +104,8 @@ export class PutQueue {
     this.#timerSet = false
     const gathered = this.#verified.length + this.#refused.length
     // None if enough puts came before the timer.
-    this.#patience = gathered === 1 ? Math.min(this.#patience * 2, PATIENCE_MAX) : 1
-    this.#nearUntilWait = this.#patience
+    this.#backoffPuts = gathered === 1 ? Math.min(this.#backoffPuts * 2, BACKOFF_PUTS_MAX) : 1
+    this.#nearUntilWait = this.#backoffPuts
     this.#flush()
   }
 

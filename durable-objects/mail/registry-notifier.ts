@@ -17,7 +17,7 @@ export class RegistryNotifier {
   readonly #registry: Registry
   readonly #mailbox: Uint8Array
   #askedAt = 0
-  #said = false
+  #isNotified = false
 
   constructor(registries: RegistryNamespace, { network, id }: MailboxPlace) {
     this.#registry = registries.getByName(registryObjectName(network, registryOf(id)))
@@ -31,10 +31,10 @@ export class RegistryNotifier {
 
   /** The mailbox is new, so the registry must learn of it. */
   say(): void {
-    if (this.#said) return
-    this.#said = true
+    if (this.#isNotified) return
+    this.#isNotified = true
     void this.#registry.changed(this.#mailbox).catch(() => {
-      this.#said = false
+      this.#isNotified = false
     })
   }
 
@@ -46,6 +46,6 @@ export class RegistryNotifier {
   /** The registry gets the statistics now, with this many changes. */
   asked(events: number): void {
     this.#askedAt = events
-    this.#said = false
+    this.#isNotified = false
   }
 }

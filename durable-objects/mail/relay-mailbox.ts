@@ -107,7 +107,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
       callers: this.#connections,
       forwarding: new PutForwarder(env.MAILBOXES, network, flush),
       put: (request, origin, answer) => this.#put(request, origin, answer),
-      took: (ids) => this.#receive({ kind: 'took', ids }),
+      ack: (ids) => this.#receive({ kind: 'ack', ids }),
       renewPass: (caller) => ctx.waitUntil(this.#renewPass(caller)),
       expel: (caller, code) => {
         if (caller.record.isOwner) this.#admissions.dropped(id, code)
@@ -151,10 +151,10 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     const caller = this.#connections.of(socket)
     if (caller === undefined) return
-    this.#socketHandler.hear(caller, message, Date.now())
-    if (caller.record.isOwner && this.#place !== undefined) this.#admissions.heard(this.#place.id)
+    this.#socketHandler.receive(caller, message, Date.now())
+    if (caller.record.isOwner && this.#place !== undefined) this.#admissions.peerActive(this.#place.id)
     // Saves the sender's new rate limits once for all frames of the message.
-    if (!this.#putQueue.isSitting) this.#connections.flush()
+    if (!this.#putQueue.hasPending) this.#connections.flush()
   }
 
   override webSocketClose(socket: WebSocket, code: number, reason: string): void {
@@ -181,7 +181,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     this.#receive({ kind: 'wake' })
     // A mailbox with envelopes has another alarm.
     if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
-    await this.#expiry.check(owner !== undefined || this.#putQueue.isSitting, () => {
+    await this.#expiry.check(owner !== undefined || this.#putQueue.hasPending, () => {
       this.#made = undefined
       return this.#tables.deleteAll()
     })
@@ -208,8 +208,8 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
   }
 
   /** Returns how many existed, or undefined if the storage failed. */
-  took(ids: readonly Uint8Array[]): number | undefined {
-    return this.#receive({ kind: 'took', ids })
+  deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
+    return this.#receive({ kind: 'ack', ids })
   }
 
   /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
@@ -259,7 +259,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     return {
       opened: this.#owner.opened,
       sockets: this.#connections.count,
-      sittings: this.#transactions,
+      transactions: this.#transactions,
       storeFailures: this.#storeFailures,
       drops: this.#drops.all(),
     }
@@ -280,15 +280,15 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
   #enter(socket: WebSocket, headers: Headers): RefusalCode | undefined {
     const audience = fromBase64url(headers.get(AUDIENCE_HEADER) ?? '')
     if (this.#place === undefined || audience?.length !== SIZES.hash) return 'bad-request'
-    const letters = headers.get(HELLO_HEADER)
-    if (letters === null) {
+    const encodedHello = headers.get(HELLO_HEADER)
+    if (encodedHello === null) {
       const tags = addressTags(headers)
       if (this.#connections.senders >= MAILBOX_SENDERS_MAX) return 'edge-busy'
       if (isAtConnectionLimit(this.ctx, tags, this.#rules.connectionsMax)) return 'edge-busy'
       this.#connections.accept(socket, newCaller(audience, undefined), headers)
       return undefined
     }
-    const hello = helloOf(letters)
+    const hello = helloOf(encodedHello)
     const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
     if (hello === undefined || grant?.length !== GRANT_BYTES) return 'bad-request'
     this.#acceptOwner(socket, hello, newCaller(audience, grant), headers)
@@ -306,12 +306,12 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
       kind: 'ready',
       version: WIRE_VERSION,
       keepAliveMs: KEEP_ALIVE_MS,
-      stored: machine.stats(Date.now()).letters,
+      stored: machine.stats(Date.now()).envelopes,
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
     this.#connections.send(owner, encodeMail(ready))
     const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
-    this.#receive({ kind: 'hello', window: { letters: hello.letters, bytes: hello.bytes }, cursor })
+    this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
   }
 
   /**
@@ -329,7 +329,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return answer({ ok: false, reason: 'malformed', retryAfterMs: 0 })
     if (!this.#owner.opened) return answer({ ok: false, reason: 'no-such-mailbox', retryAfterMs: 0 })
-    this.#putQueue.take({ ...origin, request, answer })
+    this.#putQueue.add({ ...origin, request, answer })
   }
 
   async #renewPass(caller: Caller): Promise<void> {
@@ -342,7 +342,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
   #receive(input: MailboxInput<Answer>): number | undefined {
     let taken: number | undefined
     for (const effect of this.#machine.receive(input, Date.now())) {
-      if (effect.kind === 'taken') taken = effect.letters
+      if (effect.kind === 'taken') taken = effect.envelopes
       else if (effect.kind === 'answer') effect.to(effect.outcome)
       else if (effect.kind === 'storeFailed') this.#storeFailures++
       else this.#connections.perform(effect)

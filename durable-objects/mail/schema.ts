@@ -16,7 +16,7 @@ const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
  * Envelopes and counts. Deleting envelopes writes a row in any case, so the counts go into that row for free. New envelopes go into empty
  * rows first.
  */
-export const lots = sqliteTable('lots', {
+export const batches = sqliteTable('lots', {
   place: integer().primaryKey(),
   /** How often counts were written. The row with the highest number has the current ones. 0: no counts. */
   counted: integer().notNull(),

@@ -18,14 +18,14 @@ import type { Caller, MailboxConnections } from './connections.ts'
 import type { PutForwarder } from './put-forwarder.ts'
 import type { Answer, PutOrigin } from './put-queue.ts'
 
-export interface ReceptionHost {
+export interface SocketHandlerHost {
   /** The id of this mailbox. */
   readonly mailbox: Uint8Array
   readonly rates: SocketRates
   readonly callers: MailboxConnections
   readonly forwarding: PutForwarder
   put(request: Uint8Array, origin: PutOrigin, answer: Answer): void
-  took(ids: readonly Uint8Array[]): void
+  ack(ids: readonly Uint8Array[]): void
   renewPass(caller: Caller): void
   /** Closes a connection because of what it sent. */
   expel(caller: Caller, code: RefusalCode): void
@@ -42,13 +42,13 @@ const MAILBOX_AT = TOKEN_AT + 4
 const REQUEST_AT = MAILBOX_AT + PEER_ID_BYTES
 
 export class SocketHandler {
-  readonly #host: ReceptionHost
+  readonly #host: SocketHandlerHost
 
-  constructor(host: ReceptionHost) {
+  constructor(host: SocketHandlerHost) {
     this.#host = host
   }
 
-  hear(caller: Caller, message: ArrayBuffer | string, nowMs: number): void {
+  receive(caller: Caller, message: ArrayBuffer | string, nowMs: number): void {
     const isText = typeof message === 'string'
     const bytes = isText ? new Uint8Array() : new Uint8Array(message)
     const length = isText ? message.length : bytes.length
@@ -77,8 +77,8 @@ export class SocketHandler {
       return isOwner ? this.#host.renewPass(caller) : this.#refuse(caller, 'unexpected', type)
     const decoded = tryDecodeMail(frame)
     if (decoded === undefined) return this.#refuse(caller, 'malformed', type)
-    if (decoded.kind !== 'took' || !isOwner) return this.#refuse(caller, 'unexpected', type)
-    this.#host.took(decoded.ids)
+    if (decoded.kind !== 'ack' || !isOwner) return this.#refuse(caller, 'unexpected', type)
+    this.#host.ack(decoded.ids)
   }
 
   /** A put without a readable token gets a refusal of the frame. Every other put gets an answer with its token. */

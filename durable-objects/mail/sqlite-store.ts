@@ -13,11 +13,11 @@ import {
 } from '../../protocol/mail/mailbox/types.ts'
 import { BatchCache } from './batch-cache.ts'
 import {
-  EMPTY_LOT,
+  EMPTY_BATCH,
   type EnvelopeBatch,
   envelopeIn,
-  lotsOf,
   packHeads,
+  splitIntoBatches,
   unpackHeads,
   without,
 } from './envelope-batch.ts'
@@ -25,7 +25,7 @@ import { EnvelopeRows, type Touched } from './envelope-rows.ts'
 import { hasTables, migrate } from './migrations.ts'
 import { prepareStatements, type Statements } from './statements.ts'
 
-const THE_ONE = 1
+const SINGLE_ROW_ID = 1
 const MANY = Number.POSITIVE_INFINITY
 
 /** The tables, shared by both stores of an object. Undefined before they exist. */
@@ -86,20 +86,21 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     return all.sort((a, b) => a.seq - b.seq)
   }
 
-  insert(letters: readonly StoredEnvelope[]): void {
-    if (letters.length === 0) return
+  insert(envelopes: readonly StoredEnvelope[]): void {
+    if (envelopes.length === 0) return
     if (!this.#tables.exist) this.#tables.make()
     const rows = this.#known()
-    const seqs = new Set(letters.map(({ seq }) => seq))
-    if (seqs.size < letters.length || letters.some(({ seq }) => rows.placeOf(seq) !== undefined))
-      throw new Error('a letter is there already')
-    const lots = lotsOf(letters)
-    const places = rows.places(lots.length)
-    this.#tables.change(lots.length, ({ put }) => {
-      for (const [at, lot] of lots.entries()) put.run({ place: places[at] as number, ...columnsOf(lot) })
+    const seqs = new Set(envelopes.map(({ seq }) => seq))
+    if (seqs.size < envelopes.length || envelopes.some(({ seq }) => rows.placeOf(seq) !== undefined))
+      throw new Error('an envelope with this seq is already stored')
+    const batches = splitIntoBatches(envelopes)
+    const places = rows.places(batches.length)
+    this.#tables.change(batches.length, ({ put }) => {
+      for (const [at, batch] of batches.entries())
+        put.run({ place: places[at] as number, ...columnsOf(batch) })
     })
     rows.used(places)
-    for (const [at, { heads }] of lots.entries()) rows.filled(places[at] as number, heads)
+    for (const [at, { heads }] of batches.entries()) rows.filled(places[at] as number, heads)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
@@ -112,14 +113,14 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     const note = { counted: rows.counted.number + 1, counts: JSON.stringify(counts) }
     this.#tables.change(touched.length, ({ write, remove }) => {
       for (const row of written)
-        write.run({ place: row.place, ...columnsOf(row.lot), ...(row === last ? note : NO_NOTE) })
+        write.run({ place: row.place, ...columnsOf(row.batch), ...(row === last ? note : NO_NOTE) })
       for (const place of deleted) remove.run({ place })
     })
-    rows.took(touched)
+    rows.deleted(touched)
     rows.countedIn(last.place)
-    if (last.lot.heads.length === 0) rows.emptied(last.place)
-    for (const { place, lot } of written) this.#recent.keep(place, lot)
-    for (const place of deleted) this.#recent.keep(place, EMPTY_LOT)
+    if (last.batch.heads.length === 0) rows.emptied(last.place)
+    for (const { place, batch } of written) this.#recent.keep(place, batch)
+    for (const place of deleted) this.#recent.keep(place, EMPTY_BATCH)
   }
 
   /** Counts that were added in a later version are 0. */
@@ -133,8 +134,8 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
 
   envelope({ seq }: EnvelopeHead): Uint8Array | undefined {
     const place = this.#tables.exist ? this.#known().placeOf(seq) : undefined
-    const lot = place === undefined ? undefined : this.#lot(place)
-    return lot && envelopeIn(lot, seq)
+    const batch = place === undefined ? undefined : this.#batch(place)
+    return batch && envelopeIn(batch, seq)
   }
 
   /** Deletes rows without envelopes. One row is written in any case, and gets the new counts. */
@@ -142,23 +143,23 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     const written: Written[] = []
     const deleted: number[] = []
     for (const { place, seqs, emptied } of touched) {
-      const lot = emptied ? undefined : this.#lot(place)
-      if (lot === undefined) deleted.push(place)
-      else written.push({ place, lot: without(lot, seqs) })
+      const batch = emptied ? undefined : this.#batch(place)
+      if (batch === undefined) deleted.push(place)
+      else written.push({ place, batch: without(batch, seqs) })
     }
     const empty = written.length === 0 ? deleted.pop() : undefined
-    if (empty !== undefined) written.push({ place: empty, lot: EMPTY_LOT })
+    if (empty !== undefined) written.push({ place: empty, batch: EMPTY_BATCH })
     return { written, deleted }
   }
 
-  #lot(place: number): EnvelopeBatch | undefined {
+  #batch(place: number): EnvelopeBatch | undefined {
     const recent = this.#recent.get(place)
     if (recent !== undefined) return recent
-    const row = this.#tables.statements.lot.get({ place })
+    const row = this.#tables.statements.batch.get({ place })
     if (row === undefined) return undefined
-    const lot = { heads: unpackHeads(row.heads), envelopes: row.envelopes }
-    this.#recent.keep(place, lot)
-    return lot
+    const batch = { heads: unpackHeads(row.heads), envelopes: row.envelopes }
+    this.#recent.keep(place, batch)
+    return batch
   }
 
   #known(): EnvelopeRows {
@@ -169,7 +170,7 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
 
 interface Written {
   readonly place: number
-  readonly lot: EnvelopeBatch
+  readonly batch: EnvelopeBatch
 }
 
 interface After {
@@ -199,18 +200,18 @@ export class SqliteOwnerStore implements OwnerStore {
   open(): void {
     if (this.opened) return
     if (!this.#tables.exist) this.#tables.make()
-    this.setAccess(AT_FIRST)
+    this.setAccess(DEFAULT_RULES)
   }
 
   access(): AccessRules {
     const rules = this.#rules()
-    return rules === 'none' ? AT_FIRST : rules
+    return rules === 'none' ? DEFAULT_RULES : rules
   }
 
   setAccess({ keys, strangers }: AccessRules): void {
     const joined = new Uint8Array(keys.length * ACCESS_KEY_BYTES)
     for (const [i, key] of keys.entries()) joined.set(key, i * ACCESS_KEY_BYTES)
-    this.#tables.statements.setOwner.run({ one: THE_ONE, strangers, keys: joined })
+    this.#tables.statements.setOwner.run({ one: SINGLE_ROW_ID, strangers, keys: joined })
     this.#row = undefined
   }
 
@@ -219,7 +220,8 @@ export class SqliteOwnerStore implements OwnerStore {
   }
 
   publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void {
-    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length) throw new Error('a prekey is there twice')
+    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length)
+      throw new Error('duplicate one-time prekey')
     this.#tables.change(MANY, (statements) => {
       const before = statements.publication.get()?.number ?? 0
       statements.forgetOneTime.run({ before })
@@ -259,7 +261,7 @@ export class SqliteOwnerStore implements OwnerStore {
 }
 
 /** The default rules: strangers can write with a proof of work, and there are no contacts. */
-const AT_FIRST: AccessRules = { keys: [], strangers: true }
+const DEFAULT_RULES: AccessRules = { keys: [], strangers: true }
 
 function rulesIn(
   row: { readonly keys: Uint8Array; readonly strangers: boolean } | undefined,

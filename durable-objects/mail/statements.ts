@@ -2,7 +2,7 @@
 
 import { asc, eq, lt, type Placeholder, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
-import { lots, oneTimePrekeys, owners, publications } from './schema.ts'
+import { batches, oneTimePrekeys, owners, publications } from './schema.ts'
 
 const { placeholder } = sql
 
@@ -18,34 +18,38 @@ type Database = ReturnType<typeof drizzle>
 
 export function prepareStatements(storage: DurableObjectStorage) {
   const db = drizzle(storage, { casing: 'snake_case' })
-  return { ...ofLetters(db), ...ofOwner(db) }
+  return { ...envelopeStatements(db), ...ofOwner(db) }
 }
 
-function ofLetters(db: Database) {
-  const at = eq(lots.place, placeholder('place'))
+function envelopeStatements(db: Database) {
+  const at = eq(batches.place, placeholder('place'))
   const excluded = { heads: sql`excluded.heads`, envelopes: sql`excluded.envelopes` }
   const counted = { counted: sql`excluded.counted`, counts: sql`excluded.counts` }
   return {
     rows: db
-      .select({ place: lots.place, counted: lots.counted, heads: lots.heads })
-      .from(lots)
-      .orderBy(asc(lots.place))
+      .select({ place: batches.place, counted: batches.counted, heads: batches.heads })
+      .from(batches)
+      .orderBy(asc(batches.place))
       .prepare(),
     /** Writes into a new or empty row. Counts in an empty row stay. */
     put: db
-      .insert(lots)
+      .insert(batches)
       .values({ ...values('place', 'heads', 'envelopes'), counted: 0, counts: '' })
-      .onConflictDoUpdate({ target: lots.place, set: excluded })
+      .onConflictDoUpdate({ target: batches.place, set: excluded })
       .prepare(),
     /** Replaces the whole row. */
     write: db
-      .insert(lots)
+      .insert(batches)
       .values(values('place', 'counted', 'heads', 'counts', 'envelopes'))
-      .onConflictDoUpdate({ target: lots.place, set: { ...excluded, ...counted } })
+      .onConflictDoUpdate({ target: batches.place, set: { ...excluded, ...counted } })
       .prepare(),
-    remove: db.delete(lots).where(at).prepare(),
-    lot: db.select({ heads: lots.heads, envelopes: lots.envelopes }).from(lots).where(at).prepare(),
-    counts: db.select({ counts: lots.counts }).from(lots).where(at).prepare(),
+    remove: db.delete(batches).where(at).prepare(),
+    batch: db
+      .select({ heads: batches.heads, envelopes: batches.envelopes })
+      .from(batches)
+      .where(at)
+      .prepare(),
+    counts: db.select({ counts: batches.counts }).from(batches).where(at).prepare(),
   }
 }
 

@@ -22,7 +22,7 @@ const WRITE = 'INSERT INTO mailboxes (id) VALUES (?)'
 interface Member {
   readonly id: Uint8Array
   /** The last statistics, and their time. Undefined before the first answer. */
-  said: { readonly report: MailReport; readonly atMs: number } | undefined
+  latest: { readonly report: MailReport; readonly atMs: number } | undefined
   changed: boolean
 }
 
@@ -86,20 +86,20 @@ export class MailboxStatistics {
   }
 
   #add(id: Uint8Array): void {
-    this.#members.set(toBase64url(id), { id, said: undefined, changed: true })
+    this.#members.set(toBase64url(id), { id, latest: undefined, changed: true })
   }
 
   async #addUp(nowMs: number): Promise<MailTotals> {
     const members = [...this.#members.values()]
     const trusted = nowMs - REGISTRY_TRUST_MS
     const doubtful = members.filter(
-      ({ said, changed }) => changed || said === undefined || said.atMs < trusted,
+      ({ latest, changed }) => changed || latest === undefined || latest.atMs < trusted,
     )
     await Promise.all(doubtful.slice(0, REGISTRY_ASKS_MAX).map((member) => this.#ask(member)))
     let totals = NO_MAIL
-    for (const { said, changed } of members) {
-      const one = { mailboxes: 1, behind: Number(changed || said === undefined) }
-      totals = addTotals(totals, said === undefined ? { ...NO_MAIL, ...one } : { ...said.report, ...one })
+    for (const { latest, changed } of members) {
+      const one = { mailboxes: 1, behind: Number(changed || latest === undefined) }
+      totals = addTotals(totals, latest === undefined ? { ...NO_MAIL, ...one } : { ...latest.report, ...one })
     }
     return totals
   }
@@ -113,7 +113,7 @@ export class MailboxStatistics {
     member.changed = false
     try {
       const report = await this.#mailboxes.getByName(mailboxObjectName(this.#network, member.id)).figures()
-      if (report !== undefined) member.said = { report, atMs: Date.now() }
+      if (report !== undefined) member.latest = { report, atMs: Date.now() }
     } catch {
       member.changed = true
     }

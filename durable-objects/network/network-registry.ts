@@ -55,13 +55,13 @@ export class NetworkRegistry extends EdgeObject<Settings> {
   // ---- reports of rooms and shards -----------------------------------------------------------
 
   /** Called by a room, at most once in each period. */
-  heard(summary: RoomSummary): void {
-    this.#reports.heard(summary, Date.now())
+  reportRoom(summary: RoomSummary): void {
+    this.#reports.add(summary, Date.now())
   }
 
   /** Called by a shard of the DHT, at most once in each period. */
-  heardShard(summary: ShardSummary): void {
-    this.#shards.heard(summary, Date.now())
+  reportShard(summary: ShardSummary): void {
+    this.#shards.add(summary, Date.now())
   }
 
   async view(): Promise<RegistryView> {

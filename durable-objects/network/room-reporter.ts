@@ -14,7 +14,7 @@ import { type RoomSummary, registryOfRoom, roomOfObject } from '../../protocol/n
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 
 interface Settings extends ReportSettings {
-  readonly REGISTRIES: { getByName(name: string): { heard(summary: RoomSummary): Promise<void> } }
+  readonly REGISTRIES: { getByName(name: string): { reportRoom(summary: RoomSummary): Promise<void> } }
 }
 
 const periodOf = memoized(['REPORT_EVERY_MS'], (env: Settings) => reportEveryMs(env))
@@ -73,7 +73,7 @@ export class RoomReporter implements RoomObserver {
     const summary = this.#watch.summary(place.room, memberCount, this.#members(), nowMs)
     const registry = registryObjectName(place.network, registryOfRoom(place.room))
     // A summary that is lost is replaced by the next one.
-    const sent = (env as Settings).REGISTRIES.getByName(registry).heard(summary)
+    const sent = (env as Settings).REGISTRIES.getByName(registry).reportRoom(summary)
     ctx.waitUntil(sent.catch(() => {}))
   }
 

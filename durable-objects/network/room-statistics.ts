@@ -29,7 +29,7 @@ export class RoomStatistics {
     this.#keptAtMs = nowMs
   }
 
-  heard(summary: RoomSummary, nowMs: number): void {
+  add(summary: RoomSummary, nowMs: number): void {
     this.#known.hear(summary, nowMs)
     if (nowMs - this.#keptAtMs < HISTORY_KEPT_EVERY_MS) return
     this.#keptAtMs = nowMs

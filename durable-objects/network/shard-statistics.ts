@@ -28,7 +28,7 @@ export class ShardStatistics {
     this.#everyMs = everyMs
   }
 
-  heard(summary: ShardSummary, nowMs: number): void {
+  add(summary: ShardSummary, nowMs: number): void {
     const isNew = this.#known.hear(summary, nowMs)
     if (isNew === undefined) return
     this.#sql.exec(TABLE)

@@ -31,7 +31,7 @@ export const MAIL_PARTIALS_MAX = 16
 export const MAIL_INBOX_MESSAGES_MAX = 1_000
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /** Unsent receipts kept for one peer: about a day's conversation. Above the limit the oldest is dropped. */
-export const MAIL_TOLD_MAX = 256
+export const MAIL_UNSENT_RECEIPTS_MAX = 256
 /**
  * Peers whose sessions are kept, a few KiB each. Above the limit the client deletes the least recently used peer that it never wrote to. If
  * it wrote to all of them, it drops messages from new peers (`too-much-held`).

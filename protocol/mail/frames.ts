@@ -7,10 +7,10 @@ import type { Priority } from '../core/priority-queue.ts'
 import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
 import { nameOf } from '../core/wire/frame-registry.ts'
 import { MAIL_FRAME, MAIL_PROOF, MAIL_REFUSAL, type MailRefusal } from './frame-types.ts'
-import { MAILBOX_TOOK_MAX } from './mailbox/limits.ts'
+import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 import { readPriority, writePriority } from './priority-byte.ts'
 
-export const LETTER_ID_BYTES = 16
+export const ENVELOPE_ID_BYTES = 16
 const ACCESS_MAC_BYTES = 16
 /** A reader's position in a mailbox. Only the mailbox reads its content (protocol/mail/mailbox/cursor.ts). */
 export const CURSOR_BYTES = 34
@@ -30,7 +30,7 @@ export interface PutRequest {
 export interface HelloFrame {
   readonly kind: 'hello'
   readonly version: number
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
   /** Empty: read from the beginning. */
   readonly cursor: Uint8Array
@@ -60,7 +60,7 @@ export interface RefusedFrame {
   readonly retryAfterMs: number
 }
 export interface EnvelopeFrame {
-  readonly kind: 'letter'
+  readonly kind: 'envelope'
   readonly id: Uint8Array
   readonly priority: Priority
   readonly hour: number
@@ -68,8 +68,8 @@ export interface EnvelopeFrame {
   readonly cursor: Uint8Array
   readonly envelope: Uint8Array
 }
-export interface TookFrame {
-  readonly kind: 'took'
+export interface MailAckFrame {
+  readonly kind: 'ack'
   readonly ids: readonly Uint8Array[]
 }
 export interface PrekeysLeftFrame {
@@ -84,7 +84,7 @@ export type MailFrame =
   | StoredFrame
   | RefusedFrame
   | EnvelopeFrame
-  | TookFrame
+  | MailAckFrame
   | PrekeysLeftFrame
 export type MailFrameKind = MailFrame['kind']
 type FrameOf<Kind extends MailFrameKind> = Extract<MailFrame, { kind: Kind }>
@@ -172,11 +172,11 @@ function readProof(from: Reader): Proof {
 
 const LAYOUTS: { readonly [Kind in MailFrameKind]: Layout<FrameOf<Kind>> } = {
   hello: {
-    write: (f, to) => to.u8(f.version).u32(f.letters).u32(f.bytes).bytes(f.cursor),
+    write: (f, to) => to.u8(f.version).u32(f.envelopes).u32(f.bytes).bytes(f.cursor),
     read: (from) => ({
       kind: 'hello',
       version: from.u8(),
-      letters: from.u32(),
+      envelopes: from.u32(),
       bytes: from.u32(),
       cursor: from.rest(),
     }),
@@ -215,22 +215,22 @@ const LAYOUTS: { readonly [Kind in MailFrameKind]: Layout<FrameOf<Kind>> } = {
       return { kind: 'refused', token, reason, retryAfterMs: from.u32() }
     },
   },
-  letter: {
+  envelope: {
     write: (f, to) => writePriority(to.bytes(f.id), f.priority).u32(f.hour).bytes(f.cursor).bytes(f.envelope),
     read: (from) => {
-      const [id, priority, hour] = [from.bytes(LETTER_ID_BYTES), readPriority(from), from.u32()]
-      return { kind: 'letter', id, priority, hour, cursor: from.bytes(CURSOR_BYTES), envelope: from.rest() }
+      const [id, priority, hour] = [from.bytes(ENVELOPE_ID_BYTES), readPriority(from), from.u32()]
+      return { kind: 'envelope', id, priority, hour, cursor: from.bytes(CURSOR_BYTES), envelope: from.rest() }
     },
   },
-  took: {
+  ack: {
     write: (f, to) => {
       for (const id of f.ids) to.bytes(id)
     },
     read: (from) => {
       const ids: Uint8Array[] = []
-      if (from.remaining > LETTER_ID_BYTES * MAILBOX_TOOK_MAX) throw new WireError('bad-value')
-      while (from.remaining > 0) ids.push(from.bytes(LETTER_ID_BYTES))
-      return { kind: 'took', ids }
+      if (from.remaining > ENVELOPE_ID_BYTES * MAILBOX_ACK_IDS_MAX) throw new WireError('bad-value')
+      while (from.remaining > 0) ids.push(from.bytes(ENVELOPE_ID_BYTES))
+      return { kind: 'ack', ids }
     },
   },
   prekeysLeft: {

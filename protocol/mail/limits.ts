@@ -14,8 +14,8 @@ export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
  * to the nearest one, and the sender learns the result from `stored`.
  */
 export const MAIL_TTL_MS = 604_800_000
-export const MAIL_TTL_LEAST_MS = 60_000
-export const MAIL_TTL_MOST_MS = 2_592_000_000
+export const MAIL_TTL_MIN_MS = 60_000
+export const MAIL_TTL_MAX_MS = 2_592_000_000
 
 /**
  * One-time prekeys in one publication: 89 KiB to publish, 0.2 s to make in JavaScript, and enough for one new contact a day for two months.

@@ -5,7 +5,7 @@ import { JUDGED_EVERY_MS, LISTED_FRESH_MS } from '../../protocol/blacklist/limit
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
-import { MAILBOX_LOT_LETTERS_MAX, REGISTRY_ASKS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_BATCH_ENVELOPES_MAX, REGISTRY_ASKS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { WATCH_EVERY_MS, WATCH_QUIET_MS } from '../../protocol/network/limits.ts'
 import { dollarsBeyond, marginalDollars, monthlyDollars, overFree } from './bill.ts'
 import { APPLICATIONS, type Application, monthOf } from './examples.ts'
@@ -146,7 +146,7 @@ ${perMillion([
   ],
 ])}
 
-Small mails that arrive together share a row, up to ${MAILBOX_LOT_LETTERS_MAX} of them. If the owner acknowledges them together, that costs one more row. If it acknowledges
+Small mails that arrive together share a row, up to ${MAILBOX_BATCH_ENVELOPES_MAX} of them. If the owner acknowledges them together, that costs one more row. If it acknowledges
 them one by one, each costs a row, because the mailbox writes the others again.
 
 These figures leave out devices. The SDK asks for the recipient’s device list before a mail, which is one more request to the Worker and to an

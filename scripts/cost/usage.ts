@@ -6,7 +6,7 @@ import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS, SWEEP_MS, SWEEPERS_PER_WINDOW } from '../../protocol/core/room/limits.ts'
 import { ROOTS } from '../../protocol/dht/shard-name.ts'
-import { MAILBOX_LOT_LETTERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { DISCOVERY_NEAREST, DISCOVERY_RESIDENTS_MAX } from '../../protocol/mesh/discovery/limits.ts'
 import {
   REPORT_SILENT_PERIODS,
@@ -84,7 +84,7 @@ export function usageOf(happening: Happening): Usage {
 }
 
 /** Small mails in one frame. */
-export const PUT_TOGETHER = MAILBOX_LOT_LETTERS_MAX
+export const PUT_TOGETHER = MAILBOX_BATCH_ENVELOPES_MAX
 /** Mails acknowledged in one frame. */
 export const TOOK_TOGETHER = 32
 

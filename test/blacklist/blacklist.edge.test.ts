@@ -78,7 +78,7 @@ describe('a peer that an administrator lists', () => {
       // Rooms and mailboxes read the list again every half minute.
       const now = Date.now.bind(Date)
       const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + JUDGED_EVERY_MS + LISTED_FRESH_MS)
-      home.send({ kind: 'took', ids: [] })
+      home.send({ kind: 'ack', ids: [] })
       expect(await home.closing()).toMatchObject(BLACKLISTED)
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
       expect(await refusedFor(mallory)).toMatchObject({ code: 'blacklisted', closed: BLACKLISTED })

@@ -21,7 +21,7 @@ import { MAILBOX_HELD_WINDOWS, MAILBOX_WINDOW_BYTES } from '../../protocol/mail/
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
 import type { MailPeer } from './clients.ts'
-import { type Box, type HostileLetter, letterOf, type MailboxSocket } from './hostile-edge.ts'
+import { type Box, type HostileEnvelope, type MailboxSocket, storedEnvelopeOf } from './hostile-edge.ts'
 import { attacker, encodedMessage, idOf, said } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
@@ -39,7 +39,7 @@ const dropsOf = ({ waypost }: MailPeer) => reportOf(waypost).drops
 
 /** Resolves when the client has acknowledged this many envelopes. It acknowledges bad ones too. */
 async function takes(box: Box, count: number): Promise<void> {
-  await expect.poll(() => new Set(box.home?.took).size).toBeGreaterThanOrEqual(count)
+  await expect.poll(() => new Set(box.ownerSocket?.acked).size).toBeGreaterThanOrEqual(count)
 }
 
 describe('malicious mailbox', () => {
@@ -47,16 +47,16 @@ describe('malicious mailbox', () => {
     const [alice, bob] = [await opens(), await opens()]
     for (const text of ['one', 'two', 'three']) await alice.mail.send(text, { to: bob.id })
     await expect.poll(bob.messages).toEqual(['one', 'two', 'three'])
-    const letters = edge.put.filter(({ mailbox }) => mailbox === bob.id)
-    expect(letters).toHaveLength(3)
-    bob.box.home?.letters(letters)
-    const renamed = letters.map((letter, i) => ({ ...letter, id: idOf(i + 1) }))
-    bob.box.home?.letters(renamed)
+    const envelopes = edge.put.filter(({ mailbox }) => mailbox === bob.id)
+    expect(envelopes).toHaveLength(3)
+    bob.box.ownerSocket?.envelopes(envelopes)
+    const renamed = envelopes.map((item, i) => ({ ...item, id: idOf(i + 1) }))
+    bob.box.ownerSocket?.envelopes(renamed)
     await takes(bob.box, 6)
     // The same on a new socket.
-    bob.box.letters = [...letters, ...letters.map((letter, i) => ({ ...letter, id: idOf(i + 101) }))]
-    bob.box.home?.drop()
-    await expect.poll(() => bob.box.letters).toEqual([])
+    bob.box.envelopes = [...envelopes, ...envelopes.map((item, i) => ({ ...item, id: idOf(i + 101) }))]
+    bob.box.ownerSocket?.drop()
+    await expect.poll(() => bob.box.envelopes).toEqual([])
     await alice.mail.send('four', { to: bob.id })
     await expect.poll(() => bob.messages().length).toBeGreaterThan(3)
     expect(bob.messages()).toEqual(['one', 'two', 'three', 'four'])
@@ -66,13 +66,13 @@ describe('malicious mailbox', () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('first', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['first'])
-    bob.box.home?.drop()
-    edge.lies.home = () => true // The next socket stays silent.
+    bob.box.ownerSocket?.drop()
+    edge.lies.ownerSocket = () => true // The next socket stays silent.
     for (const text of ['a', 'b', 'c', 'd']) await alice.mail.send(text, { to: bob.id })
     edge.lies = {}
-    const letters = edge.put.filter(({ mailbox }) => mailbox === bob.id).slice(1)
-    bob.box.letters = letters.toReversed()
-    bob.box.home?.drop()
+    const envelopes = edge.put.filter(({ mailbox }) => mailbox === bob.id).slice(1)
+    bob.box.envelopes = envelopes.toReversed()
+    bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.messages().length).toBe(5)
     expect(bob.messages().toSorted()).toEqual(['a', 'b', 'c', 'd', 'first'])
   })
@@ -81,8 +81,8 @@ describe('malicious mailbox', () => {
     const [alice, bob, carol] = [await opens(), await opens(), await opens()]
     await alice.mail.send('for carol', { to: carol.id })
     await expect.poll(carol.messages).toEqual(['for carol'])
-    const [letter] = edge.put.filter(({ mailbox }) => mailbox === carol.id)
-    bob.box.home?.letters([letter as HostileLetter])
+    const [item] = edge.put.filter(({ mailbox }) => mailbox === carol.id)
+    bob.box.ownerSocket?.envelopes([item as HostileEnvelope])
     await takes(bob.box, 1)
     expect([bob.messages(), dropsOf(bob)]).toEqual([[], { 'not-for-us': 1 }])
   })
@@ -90,14 +90,14 @@ describe('malicious mailbox', () => {
   it('malicious mailbox: changes a bit of an envelope, which is dropped, and the original still arrives', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
-    const letter = await seals(said(1))
-    const touched: HostileLetter[] = []
-    for (const at of [0, 20, 1_500, letter.envelope.length - 1]) {
-      const envelope = letter.envelope.slice()
+    const item = await seals(said(1))
+    const touched: HostileEnvelope[] = []
+    for (const at of [0, 20, 1_500, item.envelope.length - 1]) {
+      const envelope = item.envelope.slice()
       envelope[at] = (envelope[at] as number) ^ 1
-      touched.push(await letterOf(envelope))
+      touched.push(await storedEnvelopeOf(envelope))
     }
-    bob.box.home?.letters([...touched, letter])
+    bob.box.ownerSocket?.envelopes([...touched, item])
     await takes(bob.box, 5)
     expect(bob.messages()).toEqual(['said 1'])
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
@@ -132,33 +132,34 @@ describe('malicious mailbox', () => {
     const bob = await opens()
     bob.stopListening()
     const seals = await attacker(bob)
-    const letters: HostileLetter[] = []
-    for (let n = 0; n < 160; n++) letters.push(await seals(said(n, 240 * KIB)))
+    const envelopes: HostileEnvelope[] = []
+    for (let n = 0; n < 160; n++) envelopes.push(await seals(said(n, 240 * KIB)))
     const full = Math.ceil(MAIL_INBOX_BYTES_MAX / (240 * KIB))
     const most = full + WINDOW_LETTERS * MAILBOX_HELD_WINDOWS
-    expect(letters.length).toBeGreaterThan(most)
-    pushesInWindow(bob.box, letters)
+    expect(envelopes.length).toBeGreaterThan(most)
+    pushesInWindow(bob.box, envelopes)
     // The inbox is full, and more envelopes wait.
     await expect.poll(() => bob.status()?.inbox, onBusyDisk).toBeGreaterThanOrEqual(full)
-    for (let i = 0; i < 20; i++) bob.box.home?.letters([await letterOf(newEnvelope(256 * KIB))])
+    for (let i = 0; i < 20; i++)
+      bob.box.ownerSocket?.envelopes([await storedEnvelopeOf(newEnvelope(256 * KIB))])
     await expect.poll(() => dropsOf(bob)['over-window'] ?? 0).toBeGreaterThan(0)
     // Long enough to read all others.
     await new Promise((resolve) => setTimeout(resolve, 800))
     expect(bob.status()?.inbox).toBeLessThan(most)
     bob.listen()
-    await expect.poll(() => bob.received.length, onBusyDisk).toBe(letters.length)
+    await expect.poll(() => bob.received.length, onBusyDisk).toBe(envelopes.length)
     expect(new Set(bob.received.map(({ id }) => id)).size).toBe(bob.received.length)
   }, 150_000)
 
   it('malicious mailbox: reports again and again that prekeys ran out, and does not get new ones each time', async () => {
     const bob = await opens()
     expect(bob.box.publications).toBe(1)
-    const letter = await (await attacker(bob))(said(1))
-    for (let i = 0; i < 500; i++) bob.box.home?.says({ kind: 'prekeysLeft', left: 0 })
-    bob.box.home?.letters([letter])
+    const item = await (await attacker(bob))(said(1))
+    for (let i = 0; i < 500; i++) bob.box.ownerSocket?.says({ kind: 'prekeysLeft', left: 0 })
+    bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
     bob.box.oneTime = [] // The same on a new socket.
-    bob.box.home?.drop()
+    bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.status()?.state, { interval: 1 }).toBe('connecting')
     await expect.poll(() => bob.status()?.state).toBe('open')
     expect(bob.box.publications).toBe(1)
@@ -166,7 +167,7 @@ describe('malicious mailbox', () => {
 
   it('malicious mailbox: sends undecodable frames, which are dropped, and its next envelope is read', async () => {
     const bob = await opens()
-    const letter = await (await attacker(bob))(said(1))
+    const item = await (await attacker(bob))(said(1))
     const noise = [
       new Uint8Array(),
       newEnvelope(1),
@@ -175,28 +176,28 @@ describe('malicious mailbox', () => {
       newEnvelope(257 * KIB),
     ]
     for (const bytes of noise) bytes[0] = 0xff // No frame begins with this byte.
-    for (const bytes of noise) bob.box.home?.sends(bytes)
-    bob.box.home?.ready(1, 64) // A second time.
-    bob.box.home?.says({ kind: 'stored', token: 1, known: false, ttlS: 60 })
-    bob.box.home?.letters([letter])
+    for (const bytes of noise) bob.box.ownerSocket?.sends(bytes)
+    bob.box.ownerSocket?.ready(1, 64) // A second time.
+    bob.box.ownerSocket?.says({ kind: 'stored', token: 1, known: false, ttlS: 60 })
+    bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
     const { malformed = 0, unexpected, 'too-large': tooLarge } = dropsOf(bob)
     expect([malformed >= 2, unexpected, tooLarge]).toEqual([true, 2, 1])
   })
 
-  it.each<[string, (home: MailboxSocket) => void]>([
-    ['closes every socket', (home) => home.drop()],
+  it.each<[string, (ownerSocket: MailboxSocket) => void]>([
+    ['closes every socket', (ownerSocket) => ownerSocket.drop()],
     [
       'closes every socket after it said ready',
-      (home) => {
-        home.ready(0, 64)
-        home.closes(1011)
+      (ownerSocket) => {
+        ownerSocket.ready(0, 64)
+        ownerSocket.closes(1011)
       },
     ],
     ['never sends a frame', () => {}],
   ])('mail: the client retries with backoff if the mailbox %s', async (_, act) => {
-    edge.lies.home = (home) => {
-      act(home)
+    edge.lies.ownerSocket = (ownerSocket) => {
+      act(ownerSocket)
       return true
     }
     const waypost = await openClient(edge.url, anIdentity())
@@ -214,18 +215,18 @@ describe('malicious peer', () => {
   it('malicious peer: never completes messages of several parts, and they use limited memory', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
-    const piece = (n: number, index: number, count: number, bytes = 20): Promise<HostileLetter> => {
+    const piece = (n: number, index: number, count: number, bytes = 20): Promise<HostileEnvelope> => {
       const message = encodedMessage(n, 'x'.repeat(2 * bytes))
       const half = message.length / 2
       const part = index === 0 ? message.subarray(0, half) : message.subarray(half)
       return seals({ part: { id: idOf(n), sentAtMs: 1, index, count, bytes: part } })
     }
-    const letters = [await piece(99, 0, 65_535), await piece(98, 0, MAIL_PARTS_MAX + 1)]
-    for (let i = 0; i < 4; i++) letters.push(await piece(97, i, 5, 240 * KIB))
-    for (let n = 0; n <= MAIL_PARTIALS_OF_PEER_MAX; n++) letters.push(await piece(n, 0, 2))
+    const envelopes = [await piece(99, 0, 65_535), await piece(98, 0, MAIL_PARTS_MAX + 1)]
+    for (let i = 0; i < 4; i++) envelopes.push(await piece(97, i, 5, 240 * KIB))
+    for (let n = 0; n <= MAIL_PARTIALS_OF_PEER_MAX; n++) envelopes.push(await piece(n, 0, 2))
     // The first of these was evicted. The last can still be completed.
-    letters.push(await piece(0, 1, 2), await piece(MAIL_PARTIALS_OF_PEER_MAX, 1, 2))
-    pushesInWindow(bob.box, letters)
+    envelopes.push(await piece(0, 1, 2), await piece(MAIL_PARTIALS_OF_PEER_MAX, 1, 2))
+    pushesInWindow(bob.box, envelopes)
     await expect.poll(() => bob.received.length).toBe(1)
     expect(dropsOf(bob)).toEqual({ 'too-large': 3, 'too-much-held': 2 })
   })
@@ -264,7 +265,8 @@ it("malicious peer: names another peer's mailbox, and the receipts go to its own
   const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
   const targets = new Set<string>()
   edge.lies.put = (mailbox) => void targets.add(mailbox)
-  for (let n = 0; n < 6; n++) bob.box.home?.letters([await seals({ ...said(n), card: mallory.accessKey })])
+  for (let n = 0; n < 6; n++)
+    bob.box.ownerSocket?.envelopes([await seals({ ...said(n), card: mallory.accessKey })])
   await alice.mail.send('honest', { to: bob.id })
   await expect.poll(() => alice.receipts.length).toBeGreaterThan(0)
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
@@ -301,17 +303,17 @@ describe('ten thousand unknown senders', () => {
 })
 
 /** Sends the envelopes like an honest mailbox, which waits for acknowledgements. */
-function pushesInWindow(box: Box, letters: readonly HostileLetter[]): void {
+function pushesInWindow(box: Box, envelopes: readonly HostileEnvelope[]): void {
   let next = 0
   const timer = setInterval(() => {
-    const home = box.home
-    if (home === undefined) return
-    for (; next < letters.length && next - box.taken < WINDOW_LETTERS; next++) {
-      const letter = letters[next] as HostileLetter
-      box.letters.push(letter)
-      home.letters([letter])
+    const ownerSocket = box.ownerSocket
+    if (ownerSocket === undefined) return
+    for (; next < envelopes.length && next - box.taken < WINDOW_LETTERS; next++) {
+      const item = envelopes[next] as HostileEnvelope
+      box.envelopes.push(item)
+      ownerSocket.envelopes([item])
     }
-    if (next === letters.length) clearInterval(timer)
+    if (next === envelopes.length) clearInterval(timer)
   }, 5)
   timers.add(timer)
 }

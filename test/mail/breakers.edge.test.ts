@@ -85,7 +85,7 @@ describe('load shedding', () => {
     const waiting = vi
       .spyOn(RelayMailbox.prototype, 'page')
       .mockImplementation(
-        () => held.then(() => ({ letters: [], cursor: new Uint8Array(), more: false })) as never,
+        () => held.then(() => ({ envelopes: [], cursor: new Uint8Array(), more: false })) as never,
       )
     await deployedWith({ IN_FLIGHT_MAX: 15 }, async () => {
       const reading = Array.from({ length: 30 }, () => reads(owner))

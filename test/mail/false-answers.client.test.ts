@@ -24,7 +24,7 @@ describe('false answers to a message', () => {
       { status: 429, body: { error: { code: 'rate-limited', retryAfterMs: 1e300 } } },
     ],
     ['is the name of a method of every object', { status: 400, body: { error: { code: 'toString' } } }],
-    ['is stored, of another letter', { status: 201, body: { id: 'AAAAAAAAAAAAAAAAAAAAAA' } }],
+    ['is stored, of another envelope', { status: 201, body: { id: 'AAAAAAAAAAAAAAAAAAAAAA' } }],
     ['is a page', { status: 200, body: '<html>Welcome to our Wi-Fi</html>' }],
     ['is empty', { status: 200 }],
     ['never comes', 'never'],

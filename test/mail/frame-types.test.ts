@@ -11,8 +11,8 @@ const FRAMES_EVER = {
   98: 'put',
   99: 'stored',
   100: 'refused',
-  101: 'letter',
-  102: 'took',
+  101: 'envelope',
+  102: 'ack',
   103: 'prekeysLeft',
 }
 const REFUSALS_EVER = {

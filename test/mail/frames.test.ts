@@ -17,7 +17,7 @@ import {
   tryDecodeMail,
   tryDecodePutRequest,
 } from '../../protocol/mail/frames.ts'
-import { MAILBOX_TOOK_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_ACK_IDS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { annotated, type Block, blocksOf, toHex } from '../core/wire/notation.ts'
 
 const u8 = fc.integer({ min: 0, max: 0xff })
@@ -38,13 +38,13 @@ const request = { priority, ttlS: u32, proof, envelope: rest }
 const refusals = Object.keys(MAIL_REFUSAL) as MailRefusal[]
 
 const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrary<unknown>>>>> = {
-  hello: { version: u8, letters: u32, bytes: u32, cursor: rest },
+  hello: { version: u8, envelopes: u32, bytes: u32, cursor: rest },
   ready: { version: u8, keepAliveMs: u32, stored: u32, oneTimeLeft: u16 },
   put: { token: u32, mailbox: exactly(32), ...request },
   stored: { token: u32, known: fc.boolean(), ttlS: u32 },
   refused: { token: u32, reason: fc.constantFrom(...refusals), retryAfterMs: u32 },
-  letter: { id: exactly(16), priority, hour: u32, cursor: exactly(34), envelope: rest },
-  took: { ids: fc.array(exactly(16), { maxLength: 5 }) },
+  envelope: { id: exactly(16), priority, hour: u32, cursor: exactly(34), envelope: rest },
+  ack: { ids: fc.array(exactly(16), { maxLength: 5 }) },
   prekeysLeft: { left: u16 },
 }
 const KINDS = Object.keys(MAIL_FRAME) as MailFrameKind[]
@@ -121,10 +121,10 @@ it('ready frame: can have more bytes, so that later versions can add fields', ()
   expect(read(Uint8Array.from([...encodeMail(frame), 1, 2, 3]))).toEqual(frame)
 })
 
-it('took frame: has a limited number of ids', () => {
-  const ids = Array.from({ length: MAILBOX_TOOK_MAX }, () => new Uint8Array(16))
-  expect(tryDecodeMail(encodeMail({ kind: 'took', ids }))).toBeDefined()
-  expect(read(encodeMail({ kind: 'took', ids: [...ids, new Uint8Array(16)] }))).toBe('bad-value')
+it('ack frame: has a limited number of ids', () => {
+  const ids = Array.from({ length: MAILBOX_ACK_IDS_MAX }, () => new Uint8Array(16))
+  expect(tryDecodeMail(encodeMail({ kind: 'ack', ids }))).toBeDefined()
+  expect(read(encodeMail({ kind: 'ack', ids: [...ids, new Uint8Array(16)] }))).toBe('bad-value')
 })
 
 describe('decodeMail()', () => {

@@ -30,8 +30,8 @@ async function goodFrames(owner: MailOwner): Promise<Uint8Array[]> {
   const frames: MailFrame[] = [
     { kind: 'put', token: 1, mailbox: owner.id, ...request },
     { kind: 'put', token: 2, mailbox: other.id, ...request },
-    { kind: 'took', ids: [await idOf(newEnvelope())] },
-    { kind: 'hello', version: 1, letters: 1, bytes: 1, cursor: new Uint8Array() },
+    { kind: 'ack', ids: [await idOf(newEnvelope())] },
+    { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
     { kind: 'ready', version: 1, keepAliveMs: 1, stored: 1, oneTimeLeft: 1 },
     { kind: 'stored', token: 1, known: false, ttlS: 1 },
     { kind: 'refused', token: 1, reason: 'internal', retryAfterMs: 1 },
@@ -109,12 +109,12 @@ describe('random requests', () => {
     const good = encodePutRequest(await contactPut(owner))
     const pass = await passFor(owner.id)
     const codes = new Set<string>()
-    const letters = () => toBase64url(random.bytes(random.below(60)))
+    const envelopes = () => toBase64url(random.bytes(random.below(60)))
     for (let i = 0; i < 250; i++) {
       const authorization = random.pick([
         `Bearer ${pass}`,
-        `Bearer ${letters()}`,
-        letters(),
+        `Bearer ${envelopes()}`,
+        envelopes(),
         `Bearer ${pass}x`,
       ])
       const headers = { ...OCTETS, Authorization: authorization }
@@ -123,8 +123,9 @@ describe('random requests', () => {
       )
       const { status, body: answered } = await random.pick([
         () => post(owner, body),
-        () => ask(`${pathOf(owner, '/messages')}&cursor=${letters()}&limit=${letters()}`, { headers }),
-        () => ask(pathOf(owner, `/messages/${letters() || 'x'},${letters()}`), { method: 'DELETE', headers }),
+        () => ask(`${pathOf(owner, '/messages')}&cursor=${envelopes()}&limit=${envelopes()}`, { headers }),
+        () =>
+          ask(pathOf(owner, `/messages/${envelopes() || 'x'},${envelopes()}`), { method: 'DELETE', headers }),
         () => ask(pathOf(owner, '/prekeys'), { method: 'PUT', headers, body }),
         () =>
           ask(pathOf(owner, '/access'), {
@@ -132,7 +133,7 @@ describe('random requests', () => {
             headers: { ...headers, 'Content-Type': 'application/json' },
             body,
           }),
-        () => ask(`/v1/mailboxes/${encodeURIComponent(letters() || 'x')}/messages`, { headers }),
+        () => ask(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, { headers }),
       ])()
       // Some changed requests are still valid.
       if (status < 300) continue

@@ -24,7 +24,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { passFor } from '../support/passes.ts'
 
-export interface HostileLetter {
+export interface HostileEnvelope {
   readonly id: Uint8Array
   readonly priority: Priority
   readonly envelope: Uint8Array
@@ -43,7 +43,7 @@ export interface Lies {
   draw?(mailbox: string, query: URLSearchParams): Answer | 'never' | undefined
   publish?(mailbox: string): Answer | 'never' | undefined
   /** Replaces `ready` and the stored envelopes if it returns true. */
-  home?(home: MailboxSocket, box: Box): boolean
+  ownerSocket?(ownerSocket: MailboxSocket, box: Box): boolean
   /** Confirms every envelope without storing it. */
   forgets?: boolean
   /** The difficulty of the proof of work for a message. */
@@ -55,8 +55,8 @@ export class Box {
   devices: string[] = []
   head: Uint8Array | undefined
   oneTime: Uint8Array[] = []
-  letters: HostileLetter[] = []
-  home: MailboxSocket | undefined
+  envelopes: HostileEnvelope[] = []
+  ownerSocket: MailboxSocket | undefined
   /** Number of envelopes that the owner acknowledged, on all its sockets. */
   taken = 0
   publications = 0
@@ -72,7 +72,7 @@ const hash = nativeHash(crypto.subtle as unknown as Subtle)
 export class HostileEdge {
   readonly boxes = new Map<string, Box>()
   /** All envelopes that were stored, in order. `puts` counts the refused ones too. */
-  readonly put: (HostileLetter & { readonly mailbox: string })[] = []
+  readonly put: (HostileEnvelope & { readonly mailbox: string })[] = []
   puts = 0
   homes = 0
   /** Number of endless answers that clients stopped reading. */
@@ -97,7 +97,7 @@ export class HostileEdge {
   }
 
   stop(): void {
-    for (const { home } of this.boxes.values()) home?.drop()
+    for (const { ownerSocket } of this.boxes.values()) ownerSocket?.drop()
     this.#server.closeAllConnections()
     this.#server.close()
   }
@@ -159,13 +159,13 @@ export class HostileEdge {
     if (request === undefined) return { status: 400, body: { error: { code: 'malformed' } } }
     const lie = this.lies.put?.(box.id, request)
     if (lie !== undefined) return lie
-    const letter = await letterOf(request.envelope, request.priority)
+    const item = await storedEnvelopeOf(request.envelope, request.priority)
     if (this.lies.forgets !== true) {
-      this.put.push({ ...letter, mailbox: box.id })
-      box.letters.push(letter)
-      box.home?.letters([letter])
+      this.put.push({ ...item, mailbox: box.id })
+      box.envelopes.push(item)
+      box.ownerSocket?.envelopes([item])
     }
-    return { status: 201, body: { id: toBase64url(letter.id) } }
+    return { status: 201, body: { id: toBase64url(item.id) } }
   }
 
   #draw(box: Box, query: URLSearchParams): Answer | 'never' {
@@ -187,16 +187,16 @@ export class HostileEdge {
     const id = url.pathname.split('/')[3] ?? ''
     this.homes++
     const box = this.box(id)
-    const home = new MailboxSocket(request, socket, (ids) => {
+    const ownerSocket = new MailboxSocket(request, socket, (ids) => {
       box.taken += ids.length
       const gone = new Set(ids)
-      box.letters = box.letters.filter((letter) => !gone.has(toBase64url(letter.id)))
+      box.envelopes = box.envelopes.filter((item) => !gone.has(toBase64url(item.id)))
     })
-    box.home = home
+    box.ownerSocket = ownerSocket
     box.devices = url.searchParams.getAll('device')
-    if (this.lies.home?.(home, box) === true) return
-    home.ready(box.letters.length, box.oneTime.length)
-    home.letters(box.letters)
+    if (this.lies.ownerSocket?.(ownerSocket, box) === true) return
+    ownerSocket.ready(box.envelopes.length, box.oneTime.length)
+    ownerSocket.envelopes(box.envelopes)
   }
 }
 
@@ -206,12 +206,12 @@ export const ENDLESS = 'endless'
 /** The edge's end of a mailbox socket. */
 export class MailboxSocket {
   /** The ids that the owner acknowledged, in base64url. */
-  readonly took: string[] = []
+  readonly acked: string[] = []
   closed = false
   readonly #socket: Duplex
   #received = Buffer.alloc(0)
 
-  constructor(request: IncomingMessage, socket: Duplex, took: (ids: readonly string[]) => void) {
+  constructor(request: IncomingMessage, socket: Duplex, ack: (ids: readonly string[]) => void) {
     this.#socket = socket
     const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
     socket.write(
@@ -223,10 +223,10 @@ export class MailboxSocket {
       this.#received = Buffer.concat([this.#received, chunk])
       for (const message of this.#messages()) {
         const frame = tryDecodeMail(message)
-        if (frame?.kind !== 'took') continue
+        if (frame?.kind !== 'ack') continue
         const ids = frame.ids.map(toBase64url)
-        this.took.push(...ids)
-        took(ids)
+        this.acked.push(...ids)
+        ack(ids)
       }
     })
     socket.on('close', () => {
@@ -239,9 +239,9 @@ export class MailboxSocket {
     this.says({ kind: 'ready', version: WIRE_VERSION, keepAliveMs: 25_000, stored, oneTimeLeft })
   }
 
-  letters(letters: readonly HostileLetter[]): void {
-    for (const { id, priority, envelope } of letters)
-      this.says({ kind: 'letter', id, priority, hour: 1, cursor: new Uint8Array(CURSOR_BYTES), envelope })
+  envelopes(envelopes: readonly HostileEnvelope[]): void {
+    for (const { id, priority, envelope } of envelopes)
+      this.says({ kind: 'envelope', id, priority, hour: 1, cursor: new Uint8Array(CURSOR_BYTES), envelope })
   }
 
   says(frame: MailFrame): void {
@@ -294,7 +294,10 @@ export class MailboxSocket {
   }
 }
 
-export async function letterOf(envelope: Uint8Array, priority: Priority = 'normal'): Promise<HostileLetter> {
+export async function storedEnvelopeOf(
+  envelope: Uint8Array,
+  priority: Priority = 'normal',
+): Promise<HostileEnvelope> {
   return { id: (await hash.sha256(envelope)).slice(0, 16), priority, envelope: envelope.slice() }
 }
 

@@ -6,7 +6,7 @@ import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'
-import { type HostileLetter, letterOf } from './hostile-edge.ts'
+import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
 import { type MailOwner, newOwner } from './participants.ts'
 
 /** Returns a function that seals any content for the victim. `mailbox` is named for answers. */
@@ -24,11 +24,11 @@ export async function attacker(
   if (bundle.kind !== 'bundle') throw new Error(`no bundle: ${bundle.reason}`)
   let correspondence = newCorrespondence(peer, Date.now())
   const me = { identity: { id: identity.id, key: identity.key }, mailbox: mailbox ?? identity.id }
-  return async (content: Content): Promise<HostileLetter> => {
+  return async (content: Content): Promise<HostileEnvelope> => {
     const how = { nowMs: Date.now(), bundle }
     const sealed = await seal(suite, me, correspondence, encodeContent(content), how)
     correspondence = sealed.correspondence
-    return letterOf(sealed.envelope)
+    return storedEnvelopeOf(sealed.envelope)
   }
 }
 

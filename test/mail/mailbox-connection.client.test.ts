@@ -23,12 +23,12 @@ afterAll(() => edge.stop())
 
 const homes: Home[] = []
 afterEach(() => {
-  for (const home of homes.splice(0)) home.host.give({ kind: 'close' })
+  for (const ownerSocket of homes.splice(0)) ownerSocket.host.give({ kind: 'close' })
 })
 
 /** A device of the owner, and the events that it received. */
 class Home {
-  readonly letters: ReceivedEnvelope[] = []
+  readonly envelopes: ReceivedEnvelope[] = []
   readonly told: string[] = []
   readonly edges: Edges
   readonly host: MailboxConnection
@@ -41,7 +41,7 @@ class Home {
     const { named } = edgeDirectory(this.edges, () => {})
     this.host = new MailboxConnection(`v1/mailboxes/${id}`, named[0] as EdgeAccess, {
       ready: (stored, prekeysLeft) => tell(`ready ${stored} ${prekeysLeft}`),
-      received: (envelopes) => this.letters.push(...envelopes),
+      received: (envelopes) => this.envelopes.push(...envelopes),
       prekeysLeft: (left) => tell(`prekeysLeft ${left}`),
       interrupted: () => tell('interrupted'),
       dropped: (reason) => tell(`drop ${reason}`),
@@ -52,11 +52,11 @@ class Home {
   }
 }
 
-async function setAccess(owner: MailOwner, home: Home): Promise<void> {
+async function setAccess(owner: MailOwner, ownerSocket: Home): Promise<void> {
   const response = await fetch(mailboxUrl(owner, '/access'), {
     method: 'PUT',
     headers: {
-      Authorization: `Bearer ${await home.edges.current.pass()}`,
+      Authorization: `Bearer ${await ownerSocket.edges.current.pass()}`,
       'Content-Type': 'application/json',
     },
     body: JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: false }),
@@ -79,19 +79,20 @@ const mailboxUrl = ({ text, network }: MailOwner, rest: string) =>
 describe('mailbox client with a real edge', () => {
   it('mailbox client: gets each envelope once, and the next device gets only those that were not acknowledged', async () => {
     const owner = await newOwner()
-    const home = new Home(owner)
-    await expect.poll(() => home.told, { timeout: 20_000 }).toEqual(['ready 0 0'])
-    await setAccess(owner, home)
+    const ownerSocket = new Home(owner)
+    await expect.poll(() => ownerSocket.told, { timeout: 20_000 }).toEqual(['ready 0 0'])
+    await setAccess(owner, ownerSocket)
     const envelopes = [await put(owner), await put(owner), await put(owner)]
-    await expect.poll(() => home.letters.length).toBe(3)
-    expect(home.letters.map(({ envelope }) => envelope)).toEqual(envelopes)
-    for (const { id } of home.letters.slice(0, 2)) home.host.give({ kind: 'took', ids: [id.slice()] })
-    expect(home.host.status).toEqual({ state: 'joined', envelopes: 1, bytes: 4_096 })
+    await expect.poll(() => ownerSocket.envelopes.length).toBe(3)
+    expect(ownerSocket.envelopes.map(({ envelope }) => envelope)).toEqual(envelopes)
+    for (const { id } of ownerSocket.envelopes.slice(0, 2))
+      ownerSocket.host.give({ kind: 'ack', ids: [id.slice()] })
+    expect(ownerSocket.host.status).toEqual({ state: 'joined', envelopes: 1, bytes: 4_096 })
     const another = new Home(owner)
-    await expect.poll(() => another.letters.length, { timeout: 20_000 }).toBe(1)
-    expect(another.letters[0]?.envelope).toEqual(envelopes[2])
+    await expect.poll(() => another.envelopes.length, { timeout: 20_000 }).toBe(1)
+    expect(another.envelopes[0]?.envelope).toEqual(envelopes[2])
     expect(another.told).toEqual(['ready 1 0'])
-    await expect.poll(() => home.told.at(-1)).toBe('ended superseded')
+    await expect.poll(() => ownerSocket.told.at(-1)).toBe('ended superseded')
     expect(another.told).toEqual(['ready 1 0'])
   }, 60_000)
 })

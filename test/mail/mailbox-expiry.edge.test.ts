@@ -49,7 +49,7 @@ it('abandoned mailbox: stays until its last envelope has expired', async () => {
   const owner = await opened()
   await put(owner, await contactPut(owner))
   await abandon(owner)
-  expect((await onDisk(owner.id)).letters).toBe(1)
+  expect((await onDisk(owner.id)).envelopes).toBe(1)
   await letEnd(owner.id, owner.network)
   await evictDurableObject(mailboxObject(owner.id))
   await runDurableObjectAlarm(mailboxObject(owner.id))

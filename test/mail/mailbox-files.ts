@@ -9,9 +9,9 @@ import { DatabaseSync } from 'node:sqlite'
 import { envelopeIn, unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 
-export interface LetterOnDisk {
+export interface EnvelopeOnDisk {
   readonly mailbox: string
   readonly seq: number
   readonly priority: Priority
@@ -19,7 +19,7 @@ export interface LetterOnDisk {
 }
 
 export interface MailboxFiles {
-  readonly letters: ReadonlyMap<string, LetterOnDisk>
+  readonly envelopes: ReadonlyMap<string, EnvelopeOnDisk>
   /** Errors within the files. */
   readonly faults: readonly string[]
 }
@@ -31,22 +31,22 @@ interface Row {
 }
 
 export function readMailboxFiles(objects: string): MailboxFiles {
-  const letters = new Map<string, LetterOnDisk>()
+  const found = new Map<string, EnvelopeOnDisk>()
   const faults: string[] = []
   const from = join(objects, 'RelayMailbox')
-  if (!existsSync(from)) return { letters, faults }
+  if (!existsSync(from)) return { envelopes: found, faults }
   const copy = mkdtempSync(join(tmpdir(), 'waypost-files-'))
   try {
     cpSync(from, copy, { recursive: true })
     for (const name of readdirSync(copy).filter((each) => each.endsWith('.sqlite')))
-      readOne(join(copy, name), name, letters, faults)
+      readOne(join(copy, name), name, found, faults)
   } finally {
     rmSync(copy, { recursive: true, force: true })
   }
-  return { letters, faults }
+  return { envelopes: found, faults }
 }
 
-function readOne(path: string, mailbox: string, letters: Map<string, LetterOnDisk>, faults: string[]): void {
+function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDisk>, faults: string[]): void {
   const database = new DatabaseSync(path)
   try {
     const check = database.prepare('PRAGMA integrity_check').all() as { readonly integrity_check: string }[]
@@ -57,14 +57,14 @@ function readOne(path: string, mailbox: string, letters: Map<string, LetterOnDis
     for (const { place, heads: packed, envelopes } of rows as unknown as Row[]) {
       const heads = unpackHeads(packed)
       if (heads.reduce((sum, { bytes }) => sum + bytes, 0) !== envelopes.length)
-        faults.push(`${mailbox}: row ${place} has other bytes than its letters`)
+        faults.push(`${mailbox}: row ${place} has other bytes than its envelopes`)
       for (const { seq, id, priority, bytes } of heads) {
         const text = toBase64url(id)
         const envelope = envelopeIn({ heads, envelopes }, seq) ?? new Uint8Array()
-        const digest = createHash('sha256').update(envelope).digest().subarray(0, LETTER_ID_BYTES)
-        if (!digest.equals(id)) faults.push(`${mailbox}: letter ${seq} of row ${place} is not what it says`)
-        if (letters.has(text)) faults.push(`${mailbox}: letter ${text} is there twice`)
-        letters.set(text, { mailbox, seq, priority, bytes })
+        const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
+        if (!digest.equals(id)) faults.push(`${mailbox}: envelope ${seq} of row ${place} is not what it says`)
+        if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
+        found.set(text, { mailbox, seq, priority, bytes })
       }
     }
   } finally {

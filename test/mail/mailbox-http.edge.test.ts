@@ -50,12 +50,12 @@ describe('envelopes over HTTP', () => {
     expect(page.body.messages).toEqual([{ id, priority: 'high', hour, envelope: toBase64url(envelope) }])
     expect(page.body.more).toBe(false)
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1) // reading deletes nothing
-    expect((await onDisk(owner.id)).letters).toBe(1)
+    expect((await onDisk(owner.id)).envelopes).toBe(1)
     const taken = await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })
     expect([taken.status, taken.body]).toEqual([200, { taken: 1 }])
     expect((await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ taken: 0 })
     expect((await asOwner(owner, '/messages')).body.messages).toEqual([])
-    expect((await onDisk(owner.id)).letters).toBe(0)
+    expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
   it('mailbox: recognizes an envelope that is sent again, even after its owner acknowledged it', async () => {
@@ -64,10 +64,10 @@ describe('envelopes over HTTP', () => {
     const first = await put(owner, request)
     const again = await put(owner, request)
     expect([again.status, again.body]).toEqual([200, { ...first.body, known: true }])
-    expect((await onDisk(owner.id)).letters).toBe(1)
+    expect((await onDisk(owner.id)).envelopes).toBe(1)
     await asOwner(owner, `/messages/${first.body.id}`, { method: 'DELETE' })
     expect((await put(owner, request)).body).toEqual({ ...first.body, known: true })
-    expect((await onDisk(owner.id)).letters).toBe(0)
+    expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
   it('mailbox: returns envelopes in pages, the urgent ones more often, and deletes several at once', async () => {
@@ -126,7 +126,7 @@ describe('refused requests', () => {
       await put(owner, { ...request, proof: await accessProof(owner.id, owner.accessKey, envelope, 3) }),
     ]
     for (const { status, body } of bad) expect([status, body.error.code]).toEqual([403, 'bad-access'])
-    expect((await onDisk(owner.id)).letters + (await onDisk(other.id)).letters).toBe(0)
+    expect((await onDisk(owner.id)).envelopes + (await onDisk(other.id)).envelopes).toBe(0)
   })
 
   it('mailbox: before its owner opened it, refuses envelopes and stores nothing', async () => {

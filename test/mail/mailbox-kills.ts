@@ -21,7 +21,7 @@ export interface KillTerms {
 
 export interface KillReport {
   readonly faults: readonly string[]
-  readonly counts: Readonly<Ledger['counts'] & Record<'kills' | 'cuts' | 'lettersOnDisk', number>>
+  readonly counts: Readonly<Ledger['counts'] & Record<'kills' | 'cuts' | 'envelopesOnDisk', number>>
 }
 
 const SENDERS = 20
@@ -50,13 +50,13 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     const way = overNetwork(cutsPerKill > 0 ? proxy.url : edge.url)
     const traffic = await Traffic.begin({ way, senders: SENDERS, owners: OWNERS, seed, pauseMs: PAUSE_MS })
     const { ledger } = traffic
-    let [lettersOnDisk, cuts] = [0, 0]
+    let [envelopesOnDisk, cuts] = [0, 0]
     const look = () => {
-      const { letters, faults } = readMailboxFiles(edge.objects)
+      const { envelopes, faults } = readMailboxFiles(edge.objects)
       ledger.faults.push(...faults)
-      ledger.compare(letters)
-      lettersOnDisk += letters.size
-      return letters
+      ledger.compare(envelopes)
+      envelopesOnDisk += envelopes.size
+      return envelopes
     }
     for (let kill = 1; kill <= kills; kill++) {
       for (let cut = 0; cut < cutsPerKill; cut++, cuts++) {
@@ -91,8 +91,8 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     // If its connection broke, a put may be stored after its envelope was sent again and acknowledged. The ledger knows
     // which.
     for (const id of left.keys())
-      if (ledger.letters.get(id)?.taken !== true) ledger.fault(`${id} is on disk when all were taken`)
-    return { faults: ledger.faults, counts: { kills, cuts, ...ledger.counts, lettersOnDisk } }
+      if (ledger.envelopes.get(id)?.taken !== true) ledger.fault(`${id} is on disk when all were taken`)
+    return { faults: ledger.faults, counts: { kills, cuts, ...ledger.counts, envelopesOnDisk } }
   } finally {
     await proxy.close()
     await edge.stop()
@@ -119,16 +119,16 @@ async function figuresOf(url: string): Promise<Figures> {
 /** Compares the statistics with the ledger. An envelope that is stored again after its deletion counts twice. */
 function faultsOf(
   { mailboxes, behind, total }: Figures,
-  { letters, counts }: Ledger,
+  { envelopes, counts }: Ledger,
   left: number,
 ): readonly string[] {
   const wrong = [
     mailboxes !== OWNERS && `${mailboxes} mailboxes are counted`,
     behind !== 0 && `${behind} mailboxes did not say what they counted`,
-    total.depth !== left && `${total.depth} letters are counted as waiting, and ${left} are on disk`,
+    total.depth !== left && `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
     total.accepted !== total.acknowledged + total.expired + left && 'not all that came went, or waits',
-    total.accepted < letters.size && `${total.accepted} letters are counted of ${letters.size}`,
-    total.accepted > counts.attempts && `${total.accepted} letters are counted of ${counts.attempts} puts`,
+    total.accepted < envelopes.size && `${total.accepted} envelopes are counted of ${envelopes.size}`,
+    total.accepted > counts.attempts && `${total.accepted} envelopes are counted of ${counts.attempts} puts`,
   ]
   return wrong.filter((each) => each !== false)
 }

@@ -22,7 +22,7 @@ export function registryObject(id: Uint8Array, network = 'default'): DurableObje
 export interface OnDisk {
   readonly bytes: number
   readonly tables: readonly string[]
-  readonly letters: number
+  readonly envelopes: number
   readonly alarmMs: number | null
 }
 
@@ -35,7 +35,7 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
     return {
       bytes: storage.sql.databaseSize,
       tables: tables.filter((name) => !name.startsWith('_')),
-      letters: tables.includes('lots') ? count() : 0,
+      envelopes: tables.includes('lots') ? count() : 0,
       alarmMs: await storage.getAlarm(),
     }
   })

@@ -17,9 +17,9 @@ import { letEnd, mailboxObject, onDisk } from './mailbox-objects.edge.ts'
 import {
   accessProof,
   contactPut,
+  type EnvelopeTerms,
   idOf,
   KIB,
-  type LetterTerms,
   type MailOwner,
   newEnvelope,
   newOwner,
@@ -33,11 +33,11 @@ async function openOwner(network?: string): Promise<MailOwner> {
   return owner
 }
 
-async function putFrame(owner: MailOwner, token: number, terms?: LetterTerms): Promise<PutFrame> {
+async function putFrame(owner: MailOwner, token: number, terms?: EnvelopeTerms): Promise<PutFrame> {
   return { kind: 'put', token, mailbox: owner.id, ...(await contactPut(owner, terms)) }
 }
 
-async function putFrames(owner: MailOwner, count: number, terms?: LetterTerms): Promise<PutFrame[]> {
+async function putFrames(owner: MailOwner, count: number, terms?: EnvelopeTerms): Promise<PutFrame[]> {
   return Promise.all(Array.from({ length: count }, (_, token) => putFrame(owner, token, terms)))
 }
 
@@ -48,66 +48,66 @@ describe('mailbox owner', () => {
   it('mailbox owner: gets the stored envelopes, and new ones at once', async () => {
     const owner = await openOwner()
     await put(owner, await contactPut(owner, { priority: 'low' }))
-    const home = await MailSocket.owner(owner)
-    expect(await home.next('ready')).toMatchObject({ version: 1, stored: 1, oneTimeLeft: 0 })
-    expect((await home.next('letter')).priority).toBe('low')
+    const ownerSocket = await MailSocket.owner(owner)
+    expect(await ownerSocket.next('ready')).toMatchObject({ version: 1, stored: 1, oneTimeLeft: 0 })
+    expect((await ownerSocket.next('envelope')).priority).toBe('low')
     const request = await contactPut(owner, { priority: 'critical', envelope: newEnvelope(64 * KIB) })
     await put(owner, request)
-    const letter = await home.next('letter')
-    expect(letter).toMatchObject({ priority: 'critical', id: await idOf(request.envelope) })
-    expect(letter.envelope).toEqual(request.envelope)
-    home.send({ kind: 'took', ids: home.of('letter').map(({ id }) => id) })
-    await home.settled()
-    expect((await onDisk(owner.id)).letters).toBe(0)
+    const item = await ownerSocket.next('envelope')
+    expect(item).toMatchObject({ priority: 'critical', id: await idOf(request.envelope) })
+    expect(item.envelope).toEqual(request.envelope)
+    ownerSocket.send({ kind: 'ack', ids: ownerSocket.of('envelope').map(({ id }) => id) })
+    await ownerSocket.settled()
+    expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
   it('mailbox owner: opens the mailbox by connecting', async () => {
     const owner = await newOwner()
-    const home = await MailSocket.owner(owner)
-    await home.next('ready')
+    const ownerSocket = await MailSocket.owner(owner)
+    await ownerSocket.next('ready')
     expect(await probe(owner)).toMatchObject({ opened: true, sockets: 1 })
   })
 
   it('mailbox owner: gets no more than its window holds until it acknowledges some', async () => {
     const owner = await openOwner()
-    const home = await MailSocket.owner(owner, { letters: 3 })
+    const ownerSocket = await MailSocket.owner(owner, { envelopes: 3 })
     const sender = await MailSocket.sender(owner)
     sender.send(...(await putFrames(owner, 7)))
     await sender.all('stored', 7)
-    await home.settled()
-    expect(home.of('letter').length).toBe(3)
-    home.send({
-      kind: 'took',
-      ids: home
-        .of('letter')
+    await ownerSocket.settled()
+    expect(ownerSocket.of('envelope').length).toBe(3)
+    ownerSocket.send({
+      kind: 'ack',
+      ids: ownerSocket
+        .of('envelope')
         .slice(0, 2)
         .map(({ id }) => id),
     })
-    await home.settled()
-    expect(home.of('letter').length).toBe(5)
+    await ownerSocket.settled()
+    expect(ownerSocket.of('envelope').length).toBe(5)
     const bytes = await MailSocket.owner(owner, { bytes: 9 * KIB })
     await bytes.settled()
-    expect(bytes.of('letter').length).toBe(2)
+    expect(bytes.of('envelope').length).toBe(2)
   })
 
   it('mailbox owner: with its cursor, gets only envelopes that were not sent before, and without it, gets all', async () => {
     const owner = await openOwner()
     const first = await MailSocket.owner(owner)
     for (const frame of await putFrames(owner, 4)) await put(owner, frame)
-    const letters = await first.all('letter', 4)
-    const cursor = letters[2]!.cursor
+    const envelopes = await first.all('envelope', 4)
+    const cursor = envelopes[2]!.cursor
     first.close()
     const again = await MailSocket.owner(owner, { cursor })
     expect((await again.next('ready')).stored).toBe(4)
     await again.settled()
-    expect(again.of('letter').map(({ id }) => id)).toEqual([letters[3]!.id])
+    expect(again.of('envelope').map(({ id }) => id)).toEqual([envelopes[3]!.id])
     const afresh = await MailSocket.owner(owner)
-    expect((await afresh.all('letter', 4)).map(({ id }) => id)).toEqual(letters.map(({ id }) => id))
+    expect((await afresh.all('envelope', 4)).map(({ id }) => id)).toEqual(envelopes.map(({ id }) => id))
     // After the object has restarted, it ignores an old cursor and sends everything.
     afresh.close()
     await evictDurableObject(mailboxObject(owner.id), { webSockets: 'close' })
-    const later = await MailSocket.owner(owner, { cursor: letters[3]!.cursor })
-    expect((await later.all('letter', 4)).length).toBe(4)
+    const later = await MailSocket.owner(owner, { cursor: envelopes[3]!.cursor })
+    expect((await later.all('envelope', 4)).length).toBe(4)
   })
 
   it('mailbox owner: a second socket takes over, and the first is closed as superseded', async () => {
@@ -119,26 +119,26 @@ describe('mailbox owner', () => {
     expect(await before.next('refusal')).toMatchObject({ code: 'superseded' })
     expect(await before.closing()).toMatchObject({ code: 4006, reason: 'superseded' })
     await put(owner, await contactPut(owner))
-    await now.next('letter')
-    expect(before.of('letter')).toEqual([])
+    await now.next('envelope')
+    expect(before.of('envelope')).toEqual([])
   })
 
   it('mailbox owner: reads and acknowledges the same envelopes over the socket and over HTTP', async () => {
     const owner = await openOwner()
-    const home = await MailSocket.owner(owner, { letters: 1 })
+    const ownerSocket = await MailSocket.owner(owner, { envelopes: 1 })
     for (const frame of await putFrames(owner, 2)) await put(owner, frame)
-    await home.next('letter')
+    await ownerSocket.next('envelope')
     const { messages } = (await asOwner(owner, '/messages')).body
     expect(messages.length).toBe(2)
     await asOwner(owner, `/messages/${messages[0]?.id}`, { method: 'DELETE' })
-    await home.next('letter') // the window moved on
+    await ownerSocket.next('envelope') // the window moved on
   })
 
   it('mailbox owner: gets a new pass over the socket', async () => {
     const owner = await openOwner()
-    const home = await MailSocket.owner(owner)
-    home.sendBytes(encode({ kind: 'passWanted' }))
-    const { pass } = await home.next('pass')
+    const ownerSocket = await MailSocket.owner(owner)
+    ownerSocket.sendBytes(encode({ kind: 'passWanted' }))
+    const { pass } = await ownerSocket.next('pass')
     expect(readPass(pass)?.subject).toEqual(owner.id)
     const headers = { Authorization: `Bearer ${pass}` }
     expect((await ask(pathOf(owner, '/messages'), { headers })).status).toBe(200)
@@ -147,12 +147,12 @@ describe('mailbox owner', () => {
   it('mailbox owner: is notified when few prekeys are left', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, MAILBOX_PREKEYS_LOW + 2))
-    const home = await MailSocket.owner(owner)
-    expect((await home.next('ready')).oneTimeLeft).toBe(MAILBOX_PREKEYS_LOW + 2)
+    const ownerSocket = await MailSocket.owner(owner)
+    expect((await ownerSocket.next('ready')).oneTimeLeft).toBe(MAILBOX_PREKEYS_LOW + 2)
     await ask(pathOf(owner, '/prekeys'))
     await ask(pathOf(owner, '/prekeys'))
-    expect(await home.next('prekeysLeft')).toEqual({ kind: 'prekeysLeft', left: MAILBOX_PREKEYS_LOW })
-    expect(home.of('prekeysLeft').length).toBe(1)
+    expect(await ownerSocket.next('prekeysLeft')).toEqual({ kind: 'prekeysLeft', left: MAILBOX_PREKEYS_LOW })
+    expect(ownerSocket.of('prekeysLeft').length).toBe(1)
   })
 
   it.each([
@@ -217,7 +217,7 @@ describe('mailbox sender', () => {
         [4, 'malformed'],
       ]),
     )
-    expect((await onDisk(owner.id)).letters).toBe(1)
+    expect((await onDisk(owner.id)).envelopes).toBe(1)
   })
 
   it('mailbox sender: can connect to a mailbox that does not exist, and does not create it', async () => {
@@ -235,11 +235,11 @@ describe('mailbox sender', () => {
     const frames = await putFrames(owner, 60)
     for (let at = 0; at < 60; at += 12) sender.sendTogether(frames.slice(at, at + 12))
     await sender.all('stored', 60)
-    const { sittings } = await probe(owner)
-    expect(sittings).toBeGreaterThanOrEqual(1)
-    expect(sittings).toBeLessThanOrEqual(10)
+    const { transactions } = await probe(owner)
+    expect(transactions).toBeGreaterThanOrEqual(1)
+    expect(transactions).toBeLessThanOrEqual(10)
     expect(sender.messages).toBeLessThanOrEqual(10)
-    expect((await onDisk(owner.id)).letters).toBe(60)
+    expect((await onDisk(owner.id)).envelopes).toBe(60)
   })
 
   it('mailbox sender: puts in separate messages share transactions too', async () => {
@@ -247,8 +247,8 @@ describe('mailbox sender', () => {
     const sender = await MailSocket.sender(owner)
     sender.send(...(await putFrames(owner, 60)))
     await sender.all('stored', 60)
-    expect((await probe(owner)).sittings).toBeLessThanOrEqual(20)
-    expect((await onDisk(owner.id)).letters).toBe(60)
+    expect((await probe(owner)).transactions).toBeLessThanOrEqual(20)
+    expect((await onDisk(owner.id)).envelopes).toBe(60)
   })
 
   it('mailbox sender: a single put is answered at once', async () => {
@@ -258,7 +258,7 @@ describe('mailbox sender', () => {
       sender.send(frame)
       await sender.next('stored')
     }
-    expect((await probe(owner)).sittings).toBe(6)
+    expect((await probe(owner)).transactions).toBe(6)
   })
 
   it('mailbox sender: reaches other mailboxes of the network over one socket, many with one call', async () => {
@@ -266,9 +266,9 @@ describe('mailbox sender', () => {
     const sender = await MailSocket.sender(here)
     sender.sendTogether(await putFrames(there, 12))
     await sender.all('stored', 12)
-    expect((await onDisk(there.id)).letters).toBe(12)
-    expect((await probe(there)).sittings).toBeLessThanOrEqual(2)
-    expect((await probe(here)).sittings).toBe(0)
+    expect((await onDisk(there.id)).envelopes).toBe(12)
+    expect((await probe(there)).transactions).toBeLessThanOrEqual(2)
+    expect((await probe(here)).transactions).toBe(0)
     // A mailbox in another network is not found.
     sender.send(await putFrame(elsewhere, 99))
     expect(await sender.next('refused')).toMatchObject({ token: 99, reason: 'no-such-mailbox' })
@@ -279,11 +279,11 @@ describe('mailbox sender', () => {
     const request = await contactPut(owner)
     await put(owner, request)
     const sender = await MailSocket.sender(owner)
-    sender.send({ kind: 'took', ids: [await idOf(request.envelope)] })
-    expect(await sender.next('refusal')).toMatchObject({ code: 'unexpected', refusedType: MAIL_FRAME.took })
+    sender.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
+    expect(await sender.next('refusal')).toMatchObject({ code: 'unexpected', refusedType: MAIL_FRAME.ack })
     sender.sendBytes(encode({ kind: 'passWanted' }))
     expect(await sender.next('refusal')).toMatchObject({ code: 'unexpected' })
-    expect((await onDisk(owner.id)).letters).toBe(1)
+    expect((await onDisk(owner.id)).envelopes).toBe(1)
   })
 
   it('mailbox sender: puts above the rate limit are refused, and continuing closes the socket as flooding', async () => {
@@ -310,9 +310,9 @@ describe('mailbox that sleeps', () => {
   it('sleeping mailbox: continues between any two frames as if it had not slept', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
-    const home = await MailSocket.owner(owner, { letters: 2 })
+    const ownerSocket = await MailSocket.owner(owner, { envelopes: 2 })
     const sender = await MailSocket.sender(owner)
-    await home.next('ready')
+    await ownerSocket.next('ready')
     const frames = await putFrames(owner, 6)
     const got: Uint8Array[] = []
     for (const frame of frames) {
@@ -323,35 +323,35 @@ describe('mailbox that sleeps', () => {
       expect(await sender.next('stored')).toMatchObject({ token: frame.token, known: true })
     }
     for (let i = 0; i < 3; i++) {
-      const letters = await home.all('letter', 2)
-      got.push(...letters.map(({ id }) => id))
+      const envelopes = await ownerSocket.all('envelope', 2)
+      got.push(...envelopes.map(({ id }) => id))
       await evictDurableObject(object)
-      home.send({ kind: 'took', ids: letters.map(({ id }) => id) })
-      await home.settled()
+      ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
+      await ownerSocket.settled()
     }
     expect(got).toEqual(await Promise.all(frames.map(({ envelope }) => idOf(envelope))))
-    expect((await onDisk(owner.id)).letters).toBe(0)
-    home.sendBytes('ping')
+    expect((await onDisk(owner.id)).envelopes).toBe(0)
+    ownerSocket.sendBytes('ping')
     sender.sendBytes('ping')
-    await Promise.all([home.settled(), sender.settled()])
-    expect([home.pongs, sender.pongs]).toEqual([1, 1])
+    await Promise.all([ownerSocket.settled(), sender.settled()])
+    expect([ownerSocket.pongs, sender.pongs]).toEqual([1, 1])
   })
 
   it('sleeping mailbox: an owner that disconnects and reconnects gets new envelopes', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
-    let home = await MailSocket.owner(owner)
+    let ownerSocket = await MailSocket.owner(owner)
     for (let time = 0; time < 8; time++) {
-      await home.next('ready')
+      await ownerSocket.next('ready')
       await evictDurableObject(object)
       // When a page reloads, the last frame and the close of its old socket may arrive after the new socket opened.
-      home.send({ kind: 'took', ids: [] })
-      home.close()
-      home = await MailSocket.owner(owner)
+      ownerSocket.send({ kind: 'ack', ids: [] })
+      ownerSocket.close()
+      ownerSocket = await MailSocket.owner(owner)
       const request = await contactPut(owner)
       await put(owner, request)
-      await home.settled()
-      expect(home.of('letter').map(({ id }) => id)).toContainEqual(await idOf(request.envelope))
+      await ownerSocket.settled()
+      expect(ownerSocket.of('envelope').map(({ id }) => id)).toContainEqual(await idOf(request.envelope))
     }
   })
 
@@ -367,7 +367,7 @@ describe('mailbox that sleeps', () => {
     await evictDurableObject(mailboxObject(owner.id))
     expect(await runDurableObjectAlarm(mailboxObject(owner.id))).toBe(true)
     const after = await onDisk(owner.id)
-    expect(after.letters).toBe(1)
+    expect(after.envelopes).toBe(1)
     expect(after.alarmMs).toBeGreaterThan(before + 8_000_000)
   })
 
@@ -392,6 +392,6 @@ describe('mailbox that sleeps', () => {
     await evictDurableObject(mailboxObject(owner.id))
     const id = toBase64url(await idOf(early.envelope))
     await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })
-    expect(await onDisk(owner.id)).toMatchObject({ letters: 1, alarmMs })
+    expect(await onDisk(owner.id)).toMatchObject({ envelopes: 1, alarmMs })
   })
 })

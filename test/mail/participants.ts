@@ -77,12 +77,12 @@ export async function stampProof(
   return { kind: 'stamp', challenge, stamp: searcher.stamp() }
 }
 
-export type LetterTerms = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>
+export type EnvelopeTerms = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>
 
 /** Returns a put from a contact of the owner. */
 export async function contactPut(
   owner: Pick<MailOwner, 'id' | 'accessKey'>,
-  { priority = 'normal', ttlS = 3_600, envelope = newEnvelope() }: LetterTerms = {},
+  { priority = 'normal', ttlS = 3_600, envelope = newEnvelope() }: EnvelopeTerms = {},
 ): Promise<PutRequest> {
   return { priority, ttlS, proof: await accessProof(owner.id, owner.accessKey, envelope), envelope }
 }

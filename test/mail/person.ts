@@ -38,8 +38,8 @@ const pause = (most: number) => new Promise<void>((resolve) => setTimeout(resolv
 /** Most messages are short. Some fill an envelope, and some need several. */
 function padding(): string {
   const which = Math.random()
-  const letters = which < 0.9 ? 100 : which < 0.97 ? 40_000 : 400_000
-  return 'x'.repeat(letters)
+  const characters = which < 0.9 ? 100 : which < 0.97 ? 40_000 : 400_000
+  return 'x'.repeat(characters)
 }
 
 let going = true

@@ -142,9 +142,9 @@ describe('GET /network/queue/stats', () => {
       const priority = PRIORITIES[Math.floor(random() * PRIORITIES.length)] as (typeof PRIORITIES)[number]
       if (waiting.length > 0 && random() < 0.5) {
         const at = Math.floor(random() * waiting.length)
-        const [letter] = waiting.splice(at, 1) as [(typeof waiting)[number]]
-        await takes(letter.owner, letter.envelope)
-        const of = counts[letter.priority] as { depth: number; acknowledged: number }
+        const [item] = waiting.splice(at, 1) as [(typeof waiting)[number]]
+        await takes(item.owner, item.envelope)
+        const of = counts[item.priority] as { depth: number; acknowledged: number }
         of.depth--
         of.acknowledged++
       } else {
@@ -167,7 +167,7 @@ describe('GET /network/queue/stats', () => {
 class Scene {
   nowMs = 1_764_000_000_000
   readonly asked: string[] = []
-  readonly letters = new Map<string, number>()
+  readonly envelopes = new Map<string, number>()
   /** Runs while the registry asks a mailbox. */
   during: (id: Uint8Array) => void = () => {}
   readonly registry: MailboxStatistics
@@ -184,7 +184,7 @@ class Scene {
   again(): Scene {
     const again = new Scene(this.#state)
     again.nowMs = this.nowMs
-    for (const [name, letters] of this.letters) again.letters.set(name, letters)
+    for (const [name, envelopes] of this.envelopes) again.envelopes.set(name, envelopes)
     return again
   }
 
@@ -203,10 +203,10 @@ class Scene {
     const figures = async (name: string) => {
       this.asked.push(name)
       const { id } = placeOf(name) ?? { id: newPeer() }
-      const letters = this.letters.get(name)
-      if (letters === undefined) throw new Error('overloaded')
+      const envelopes = this.envelopes.get(name)
+      if (envelopes === undefined) throw new Error('overloaded')
       this.during(id)
-      return { ...NO_MAIL, gauges: { ...NO_MAIL.gauges, letters } }
+      return { ...NO_MAIL, gauges: { ...NO_MAIL.gauges, envelopes } }
     }
     const MAILBOXES = { getByName: (name: string) => ({ figures: () => figures(name) }) }
     return new MailboxStatistics(this.#state.storage, MAILBOXES as never, this.network)
@@ -226,15 +226,15 @@ describe('registry of mailboxes', () => {
     inScene(async (scene) => {
       const [one, two] = [newPeer(), newPeer()]
       for (const id of [one, two, one]) scene.registry.changed(id)
-      scene.letters.set(nameOf(scene, one), 1).set(nameOf(scene, two), 10)
-      expect(await scene.totals()).toMatchObject({ mailboxes: 2, behind: 0, gauges: { letters: 11 } })
+      scene.envelopes.set(nameOf(scene, one), 1).set(nameOf(scene, two), 10)
+      expect(await scene.totals()).toMatchObject({ mailboxes: 2, behind: 0, gauges: { envelopes: 11 } })
       expect(scene.asked.length).toBe(2)
-      scene.letters.set(nameOf(scene, one), 2).set(nameOf(scene, two), 20)
+      scene.envelopes.set(nameOf(scene, one), 2).set(nameOf(scene, two), 20)
       scene.registry.changed(two)
-      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { letters: 21 } })
+      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { envelopes: 21 } })
       expect(scene.asked).toEqual([nameOf(scene, two)])
       scene.nowMs += REGISTRY_TRUST_MS
-      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { letters: 22 } })
+      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { envelopes: 22 } })
       expect(scene.asked.length).toBe(2)
     }))
 
@@ -243,11 +243,11 @@ describe('registry of mailboxes', () => {
       const ids = [newPeer(), newPeer(), newPeer()]
       for (const id of ids) {
         scene.registry.changed(id)
-        scene.letters.set(nameOf(scene, id), 5)
+        scene.envelopes.set(nameOf(scene, id), 5)
       }
       await scene.totals()
       const woken = scene.again()
-      expect(await woken.totals()).toMatchObject({ mailboxes: 3, behind: 0, gauges: { letters: 15 } })
+      expect(await woken.totals()).toMatchObject({ mailboxes: 3, behind: 0, gauges: { envelopes: 15 } })
       expect(woken.asked.length).toBe(3)
       woken.registry.changed(ids[0] as Uint8Array)
       expect(await woken.again().totals()).toMatchObject({ mailboxes: 3 })
@@ -257,7 +257,7 @@ describe('registry of mailboxes', () => {
     inScene(async (scene) => {
       const id = newPeer()
       scene.registry.changed(id)
-      scene.letters.set(nameOf(scene, id), 1)
+      scene.envelopes.set(nameOf(scene, id), 1)
       const both = await Promise.all([scene.registry.totals(), scene.registry.totals()])
       expect(both[0]).toBe(both[1])
       scene.registry.changed(id)
@@ -269,16 +269,16 @@ describe('registry of mailboxes', () => {
     inScene(async (scene) => {
       const [busy, lost] = [newPeer(), newPeer()]
       for (const id of [busy, lost]) scene.registry.changed(id)
-      scene.letters.set(nameOf(scene, busy), 1)
+      scene.envelopes.set(nameOf(scene, busy), 1)
       scene.during = (id) => scene.registry.changed(id)
-      expect(await scene.totals()).toMatchObject({ mailboxes: 2, behind: 2, gauges: { letters: 1 } })
+      expect(await scene.totals()).toMatchObject({ mailboxes: 2, behind: 2, gauges: { envelopes: 1 } })
       scene.during = () => {}
-      scene.letters.set(nameOf(scene, busy), 2).set(nameOf(scene, lost), 40)
-      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { letters: 42 } })
-      scene.letters.delete(nameOf(scene, lost))
+      scene.envelopes.set(nameOf(scene, busy), 2).set(nameOf(scene, lost), 40)
+      expect(await scene.totals()).toMatchObject({ behind: 0, gauges: { envelopes: 42 } })
+      scene.envelopes.delete(nameOf(scene, lost))
       scene.registry.changed(lost)
       // The last known statistics of a mailbox are used if it does not answer.
-      expect(await scene.totals()).toMatchObject({ behind: 1, gauges: { letters: 42 } })
+      expect(await scene.totals()).toMatchObject({ behind: 1, gauges: { envelopes: 42 } })
     }))
 
   it('registry: asks a limited number of mailboxes at once, then the next ones, and reports how many are missing', () =>
@@ -286,12 +286,12 @@ describe('registry of mailboxes', () => {
       const ids = Array.from({ length: 2 * REGISTRY_ASKS_MAX }, newPeer)
       for (const [at, id] of ids.entries()) {
         scene.registry.changed(id)
-        if (at >= REGISTRY_ASKS_MAX) scene.letters.set(nameOf(scene, id), 1)
+        if (at >= REGISTRY_ASKS_MAX) scene.envelopes.set(nameOf(scene, id), 1)
       }
       const all = { mailboxes: ids.length }
-      expect(await scene.totals()).toMatchObject({ ...all, behind: ids.length, gauges: { letters: 0 } })
+      expect(await scene.totals()).toMatchObject({ ...all, behind: ids.length, gauges: { envelopes: 0 } })
       expect(scene.asked.length).toBe(REGISTRY_ASKS_MAX)
-      const next = { behind: REGISTRY_ASKS_MAX, gauges: { letters: REGISTRY_ASKS_MAX } }
+      const next = { behind: REGISTRY_ASKS_MAX, gauges: { envelopes: REGISTRY_ASKS_MAX } }
       expect(await scene.totals()).toMatchObject({ ...all, ...next })
       expect(scene.asked.length).toBe(REGISTRY_ASKS_MAX)
     }))

@@ -22,8 +22,8 @@ import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
 import {
   contactPut,
+  type EnvelopeTerms,
   idOf,
-  type LetterTerms,
   type MailOwner,
   newOwner,
   publicationOf,
@@ -72,7 +72,7 @@ async function aged(owner: MailOwner): Promise<void> {
   await asOwner(owner, `/messages/${toBase64url(await idOf(request.envelope))}`, { method: 'DELETE' })
 }
 
-async function putFrames(owner: MailOwner, count: number, terms?: LetterTerms) {
+async function putFrames(owner: MailOwner, count: number, terms?: EnvelopeTerms) {
   const requests = await Promise.all(Array.from({ length: count }, () => contactPut(owner, terms)))
   return requests.map((request, token) => ({ kind: 'put' as const, token, mailbox: owner.id, ...request }))
 }
@@ -86,12 +86,12 @@ describe('mailbox rows: envelopes', () => {
     expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1, figures: 0 })
     await put(owner, request)
     expect(await rows()).toEqual({ statements: 0, alarms: 0, figures: 0 })
-    const home = await MailSocket.owner(owner)
-    await home.next('letter')
+    const ownerSocket = await MailSocket.owner(owner)
+    await ownerSocket.next('envelope')
     await asOwner(owner, '/messages')
     expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0, figures: 0 })
-    home.send({ kind: 'took', ids: [await idOf(request.envelope)] })
-    await home.settled()
+    ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
+    await ownerSocket.settled()
     expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0, figures: 0 })
   })
 
@@ -122,29 +122,29 @@ describe('mailbox rows: envelopes', () => {
 
   it('mailbox rows: envelopes that are stored and acknowledged together write two rows in total', async () => {
     const owner = await opened()
-    const [home, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
+    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
     const rows = await meter(owner)
     sender.sendTogether(await putFrames(owner, PUT_TOGETHER))
     await sender.all('stored', PUT_TOGETHER)
     expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1, figures: 0 })
-    const letters = await home.all('letter', PUT_TOGETHER)
+    const envelopes = await ownerSocket.all('envelope', PUT_TOGETHER)
     expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0, figures: 0 })
-    home.send({ kind: 'took', ids: letters.map(({ id }) => id) })
-    await home.settled()
+    ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
+    await ownerSocket.settled()
     expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0, figures: 0 })
-    expect(await onDisk(owner.id)).toMatchObject({ letters: 0 })
+    expect(await onDisk(owner.id)).toMatchObject({ envelopes: 0 })
   })
 
   it('mailbox rows: each envelope that is acknowledged alone writes a row', async () => {
     const owner = await opened()
-    const [home, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
+    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
     const rows = await meter(owner)
     sender.sendTogether(await putFrames(owner, PUT_TOGETHER))
     await sender.all('stored', PUT_TOGETHER)
-    const letters = await home.all('letter', PUT_TOGETHER)
-    for (const { id } of letters) {
-      home.send({ kind: 'took', ids: [id] })
-      await home.settled()
+    const envelopes = await ownerSocket.all('envelope', PUT_TOGETHER)
+    for (const { id } of envelopes) {
+      ownerSocket.send({ kind: 'ack', ids: [id] })
+      await ownerSocket.settled()
     }
     const statements = LETTER_ROWS.put + LETTER_ROWS.taken * PUT_TOGETHER
     expect(await rows()).toEqual({ statements, alarms: 1, figures: 0 })
@@ -152,14 +152,14 @@ describe('mailbox rows: envelopes', () => {
 
   it('mailbox rows: envelopes of several messages can share rows too', async () => {
     const owner = await opened()
-    const [home, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
+    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
     const rows = await meter(owner)
     const frames = await putFrames(owner, 48)
     for (let at = 0; at < 48; at += 12) sender.sendTogether(frames.slice(at, at + 12))
     await sender.all('stored', 48)
-    const letters = await home.all('letter', 48)
-    home.send({ kind: 'took', ids: letters.map(({ id }) => id) })
-    await home.settled()
+    const envelopes = await ownerSocket.all('envelope', 48)
+    ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
+    await ownerSocket.settled()
     const lots = (LETTER_ROWS.put + LETTER_ROWS.taken) * 4
     const { statements, ...others } = await rows()
     expect(statements).toBeLessThanOrEqual(lots)
@@ -196,8 +196,8 @@ describe('mailbox rows: setup', () => {
       sender.send(frame)
       await sender.next('stored')
     }
-    const { bytes, letters } = await onDisk(owner.id)
-    const each = (bytes - without) / letters
+    const { bytes, envelopes } = await onDisk(owner.id)
+    const each = (bytes - without) / envelopes
     expect(each).toBeLessThanOrEqual(LETTER_BYTES)
     expect(each).toBeGreaterThan(LETTER_BYTES * 0.95)
   })
@@ -207,12 +207,12 @@ describe('mailbox rows: the alarm', () => {
   it('mailbox alarm: writes one row for all envelopes that expire no earlier than the first', async () => {
     const owner = await opened()
     const rows = await meter(owner)
-    const home = await MailSocket.owner(owner)
+    const ownerSocket = await MailSocket.owner(owner)
     for (const ttlS of [3_600, 7_200, 86_400, 2_592_000, 2_592_000]) {
       const request = await contactPut(owner, { ttlS })
       await put(owner, request)
-      home.send({ kind: 'took', ids: [await idOf(request.envelope)] })
-      await home.settled()
+      ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
+      await ownerSocket.settled()
     }
     expect(await rows()).toEqual({ statements: 10, alarms: 1, figures: 0 })
   })
@@ -229,10 +229,10 @@ describe('mailbox rows: the alarm', () => {
     const rows = await meter(owner)
     const request = await contactPut(owner)
     await put(owner, request)
-    const home = await MailSocket.owner(owner)
-    await home.next('letter')
-    home.send({ kind: 'took', ids: [await idOf(request.envelope)] })
-    await home.settled()
+    const ownerSocket = await MailSocket.owner(owner)
+    await ownerSocket.next('envelope')
+    ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
+    await ownerSocket.settled()
     await rows()
     expect(await runDurableObjectAlarm(mailboxObject(owner.id, owner.network))).toBe(true)
     expect(await rows()).toEqual({ statements: 0, alarms: 1, figures: 0 })

@@ -19,7 +19,7 @@ export const pathOf = ({ text, network }: Pick<MailOwner, 'text' | 'network'>, r
   `/v1/mailboxes/${text}${rest}?network=${network}`
 
 export function helloOf(fields: Partial<HelloFrame> = {}): HelloFrame {
-  return { kind: 'hello', version: 1, letters: 64, bytes: 2 ** 20, cursor: new Uint8Array(), ...fields }
+  return { kind: 'hello', version: 1, envelopes: 64, bytes: 2 ** 20, cursor: new Uint8Array(), ...fields }
 }
 
 export class MailSocket {

@@ -12,18 +12,18 @@ import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
-import { MAILBOX_LOT_LETTERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { MemoryEnvelopeStore } from './mailbox/memory-store.ts'
-import { letterOf, noise, type Stores, storeCompliance } from './mailbox/store-compliance.ts'
+import { noise, type Stores, storeCompliance, storedEnvelopeOf } from './mailbox/store-compliance.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 
 function storesOver(storage: DurableObjectStorage): Stores {
   const tables = new Tables(storage)
   return {
-    letters: new SqliteEnvelopeStore(tables),
+    envelopes: new SqliteEnvelopeStore(tables),
     owner: new SqliteOwnerStore(tables),
     again: () => storesOver(storage),
   }
@@ -72,15 +72,17 @@ describe('mailbox store: rows', () => {
   it('mailbox store: writes one row for each batch of envelopes, and one when the batch is deleted', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
-      const letters = Array.from({ length: 40 }, (_, at) => letterOf(at + 1))
-      const lots = Math.ceil(40 / MAILBOX_LOT_LETTERS_MAX)
-      const put = rowsOf(storage, (counted) => storesOver(counted).letters.insert(letters))
+      const envelopes = Array.from({ length: 40 }, (_, at) => storedEnvelopeOf(at + 1))
+      const lots = Math.ceil(40 / MAILBOX_BATCH_ENVELOPES_MAX)
+      const put = rowsOf(storage, (counted) => storesOver(counted).envelopes.insert(envelopes))
       expect(put.written).toBe(lots)
       const read = rowsOf(storage, (counted) => {
-        expect([...storesOver(counted).letters.heads()].length).toBe(40)
+        expect([...storesOver(counted).envelopes.heads()].length).toBe(40)
       })
       expect(read).toEqual({ written: 0, read: rowsOf(storage, storesOver).read + lots })
-      const taken = rowsOf(storage, (counted) => storesOver(counted).letters.remove(letters, NO_MAIL_COUNTS))
+      const taken = rowsOf(storage, (counted) =>
+        storesOver(counted).envelopes.remove(envelopes, NO_MAIL_COUNTS),
+      )
       expect(taken.written).toBe(lots)
     })
   })
@@ -88,8 +90,8 @@ describe('mailbox store: rows', () => {
   it('mailbox store: a row is no larger than the largest envelope', async () => {
     await inStorage((storage) => {
       const sizes = [256, 64, 64, 64, 64, 4, 256, 4, 16, 64, 4].map((kib) => kib * 1_024)
-      const letters = sizes.map((size, at) => letterOf(at + 1, { envelope: noise(at, size) }))
-      storesOver(storage).letters.insert(letters)
+      const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
+      storesOver(storage).envelopes.insert(envelopes)
       expect(lotsIn(storage)).toEqual([[1], [2, 3, 4, 5], [6], [7], [8, 9, 10, 11]])
       for (const { length } of storage.sql.exec<{ length: number }>(
         'SELECT length(envelopes) AS length FROM lots',
@@ -100,13 +102,13 @@ describe('mailbox store: rows', () => {
 
   it('mailbox store: deleting envelopes writes one row for each row that contained them', async () => {
     await inStorage((storage) => {
-      const { letters } = storesOver(storage)
-      const all = Array.from({ length: 32 }, (_, at) => letterOf(at + 1))
-      letters.insert(all)
+      const { envelopes } = storesOver(storage)
+      const all = Array.from({ length: 32 }, (_, at) => storedEnvelopeOf(at + 1))
+      envelopes.insert(all)
       const takes = (...seqs: readonly number[]) =>
         rowsOf(storage, (counted) =>
-          storesOver(counted).letters.remove(
-            seqs.map((seq) => letterOf(seq)),
+          storesOver(counted).envelopes.remove(
+            seqs.map((seq) => storedEnvelopeOf(seq)),
             { ...NO_MAIL_COUNTS, known: seqs[0] as number },
           ),
         ).written
@@ -119,36 +121,36 @@ describe('mailbox store: rows', () => {
       expect(takes(9, 10, 11, 12, 13, 14, 15, 16, 32)).toBe(2)
       // The counters moved to the row that stays. The other row was deleted.
       expect(lotsIn(storage).length).toBe(1)
-      expect(storesOver(storage).letters.counts()?.known).toBe(9)
+      expect(storesOver(storage).envelopes.counts()?.known).toBe(9)
     })
   })
 
   it('mailbox store: deleted envelopes leave nothing on disk', async () => {
     await inStorage((storage) => {
-      const { letters } = storesOver(storage)
-      const all = Array.from({ length: 8 }, (_, at) => letterOf(at + 1))
-      letters.insert(all)
-      for (const letter of [all[3], all[0], all[7]] as StoredEnvelope[]) {
-        expect(isOnDisk(storage, letter)).toBe(true)
-        letters.remove([letter], NO_MAIL_COUNTS)
-        expect(isOnDisk(storage, letter)).toBe(false)
+      const { envelopes } = storesOver(storage)
+      const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))
+      envelopes.insert(all)
+      for (const item of [all[3], all[0], all[7]] as StoredEnvelope[]) {
+        expect(isOnDisk(storage, item)).toBe(true)
+        envelopes.remove([item], NO_MAIL_COUNTS)
+        expect(isOnDisk(storage, item)).toBe(false)
       }
       expect(lotsIn(storage)).toEqual([[2, 3, 5, 6, 7]])
-      letters.remove(all, NO_MAIL_COUNTS)
-      for (const letter of all) expect(isOnDisk(storage, letter)).toBe(false)
+      envelopes.remove(all, NO_MAIL_COUNTS)
+      for (const item of all) expect(isOnDisk(storage, item)).toBe(false)
     })
   })
 
   it('mailbox store: reads each row once if envelopes are read in order, even if some are deleted meanwhile', async () => {
     await inStorage((storage) => {
-      const all = Array.from({ length: 32 }, (_, at) => letterOf(at + 1))
-      storesOver(storage).letters.insert(all)
+      const all = Array.from({ length: 32 }, (_, at) => storedEnvelopeOf(at + 1))
+      storesOver(storage).envelopes.insert(all)
       const { read } = rowsOf(storage, (counted) => {
-        const { letters } = storesOver(counted)
-        for (const letter of all) expect(letters.envelope(letter)).toEqual(letter.envelope)
-        letters.remove(all.slice(0, 5), NO_MAIL_COUNTS)
-        for (const [at, letter] of all.entries())
-          expect(letters.envelope(letter)).toEqual(at < 5 ? undefined : letter.envelope)
+        const { envelopes } = storesOver(counted)
+        for (const item of all) expect(envelopes.envelope(item)).toEqual(item.envelope)
+        envelopes.remove(all.slice(0, 5), NO_MAIL_COUNTS)
+        for (const [at, item] of all.entries())
+          expect(envelopes.envelope(item)).toEqual(at < 5 ? undefined : item.envelope)
       })
       // Two rows to find the envelopes, two to read them, and one that is written again.
       expect(read).toBe(rowsOf(storage, storesOver).read + 2 + 2 + 1)
@@ -161,17 +163,17 @@ describe('mailbox store: rows', () => {
       let [seq, known] = [0, 0]
       const together = [1, 1, 1, 5, 2, 1, 8, 1]
       for (const lots of together) {
-        const letters = Array.from({ length: lots }, () =>
-          letterOf(++seq, { envelope: noise(seq, 256 * 1_024) }),
+        const envelopes = Array.from({ length: lots }, () =>
+          storedEnvelopeOf(++seq, { envelope: noise(seq, 256 * 1_024) }),
         )
-        const put = rowsOf(storage, (counted) => storesOver(counted).letters.insert(letters))
-        const taken = letters.map((letter) =>
+        const put = rowsOf(storage, (counted) => storesOver(counted).envelopes.insert(envelopes))
+        const taken = envelopes.map((item) =>
           rowsOf(storage, (counted) =>
-            storesOver(counted).letters.remove([letter], { ...NO_MAIL_COUNTS, known: ++known }),
+            storesOver(counted).envelopes.remove([item], { ...NO_MAIL_COUNTS, known: ++known }),
           ),
         )
         expect([put, ...taken].map(({ written }) => written)).toEqual([lots, ...taken.map(() => 1)])
-        expect(storesOver(storage).letters.counts()?.known).toBe(known)
+        expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
       expect(lotsIn(storage)).toEqual(Array.from({ length: Math.max(...together) }, () => []))
       const envelopes = storage.sql.exec<{ bytes: number }>(
@@ -208,7 +210,7 @@ describe('mailbox store: shared rows', () => {
       const random = seeded(seed)
       const upTo = (most: number) => Math.floor(random() * (most + 1))
       const memory = new MemoryEnvelopeStore()
-      let { letters } = storesOver(storage)
+      let { envelopes } = storesOver(storage)
       let [seq, known] = [0, 0]
       const there = new Map<number, StoredEnvelope>()
       for (let step = 0; step < 60; step++) {
@@ -217,26 +219,26 @@ describe('mailbox store: shared rows', () => {
             priority: PRIORITIES[upTo(3)] as Priority,
             sender: upTo(1) ? 'stranger' : 'contact',
           } as const
-          return letterOf(++seq, { ...fields, envelope: noise(seq, 1 << (4 + upTo(14))) })
+          return storedEnvelopeOf(++seq, { ...fields, envelope: noise(seq, 1 << (4 + upTo(14))) })
         })
         const share = random() ** 2
         const go = [...there.values()].filter(() => random() < share)
         const counts = { ...NO_MAIL_COUNTS, known: ++known }
-        for (const store of [memory, letters]) {
+        for (const store of [memory, envelopes]) {
           store.insert(come)
           store.remove(go, counts)
         }
-        for (const letter of come) there.set(letter.seq, letter)
+        for (const item of come) there.set(item.seq, item)
         for (const gone of go) there.delete(gone.seq)
-        if (random() < 0.3) letters = storesOver(storage).letters
+        if (random() < 0.3) envelopes = storesOver(storage).envelopes
         const some = [...there.values(), ...go].filter(() => random() < 0.2)
-        for (const letter of some) {
-          const [found, wanted] = [letters.envelope(letter), memory.envelope(letter)]
+        for (const item of some) {
+          const [found, wanted] = [envelopes.envelope(item), memory.envelope(item)]
           const isSame = found === wanted || (found && wanted && equalBytes(found, wanted))
-          expect(isSame, `seed ${seed}, step ${step}, letter ${letter.seq}`).toBe(true)
+          expect(isSame, `seed ${seed}, step ${step}, envelope ${item.seq}`).toBe(true)
         }
-        expect([...storesOver(storage).letters.heads()], `seed ${seed}`).toEqual([...memory.heads()])
-        expect(letters.counts(), `seed ${seed}`).toEqual(memory.counts())
+        expect([...storesOver(storage).envelopes.heads()], `seed ${seed}`).toEqual([...memory.heads()])
+        expect(envelopes.counts(), `seed ${seed}`).toEqual(memory.counts())
       }
     })
   })
@@ -282,17 +284,17 @@ describe('unused mailbox', () => {
   it('unused mailbox: reading from it stores nothing', async () => {
     await inStorage((storage) => {
       const size = storage.sql.databaseSize
-      const { letters, owner } = storesOver(storage)
+      const { envelopes, owner } = storesOver(storage)
       const asked = [
-        [...letters.heads()],
-        letters.envelope(letterOf(1)),
+        [...envelopes.heads()],
+        envelopes.envelope(storedEnvelopeOf(1)),
         owner.opened,
         owner.access(),
         owner.prekeyHead(),
         owner.drawOneTime(),
         owner.oneTimeLeft,
       ]
-      letters.remove([letterOf(1)], NO_MAIL_COUNTS)
+      envelopes.remove([storedEnvelopeOf(1)], NO_MAIL_COUNTS)
       expect(asked.length).toBe(7)
       expect(storage.sql.databaseSize).toBe(size)
       expect(

@@ -21,16 +21,16 @@ const here: Way = {
     const text = await response.text()
     return { status: response.status, body: text === '' ? undefined : JSON.parse(text) }
   },
-  async open(path, protocols, hearing) {
+  async open(path, protocols, receiving) {
     const { webSocket } = await upgrade(path, protocols)
     if (webSocket === null) throw new Error('it did not open')
     let closed = false
     webSocket.addEventListener('message', ({ data }) => {
-      if (data instanceof ArrayBuffer) hearing.message(new Uint8Array(data))
+      if (data instanceof ArrayBuffer) receiving.message(new Uint8Array(data))
     })
     webSocket.addEventListener('close', () => {
       closed = true
-      hearing.closed()
+      receiving.closed()
     })
     Object.assign(webSocket, { binaryType: 'arraybuffer' })
     webSocket.accept()
@@ -76,11 +76,11 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
       () => 0,
     )
     traffic.pause(false)
-    const answered = [...ledger.letters.values()].filter((letter) => letter.owner === at && letter.answered)
+    const answered = [...ledger.envelopes.values()].filter((item) => item.owner === at && item.answered)
     const onDisk = await idsOnDisk(owner)
-    for (const { id, line, sequence, tookInLife } of answered)
-      if (tookInLife === undefined && !onDisk.has(id))
-        ledger.fault(`letter ${sequence} of line ${line} is not on disk`)
+    for (const { id, line, sequence, ackedInLife } of answered)
+      if (ackedInLife === undefined && !onDisk.has(id))
+        ledger.fault(`envelope ${sequence} of line ${line} is not on disk`)
     found += onDisk.size
   }
   await traffic.rest()

@@ -172,7 +172,7 @@ describe('eviction and storage', () => {
       const lives = () => new RoomStatistics(storage.sql, 60_000, 0)
       const first = lives()
       for (let minute = 0; minute <= HISTORY_KEPT_EVERY_MS / 60_000; minute++)
-        first.heard(
+        first.add(
           summaryOf({ members: [1, 2], counts: { messages: 7 }, atMs: minute * 60_000 }),
           minute * 60_000,
         )

@@ -28,11 +28,11 @@ export function allRegistries(network: string): readonly DurableObjectStub[] {
   return Array.from({ length: REGISTRIES }, (_, at) => registries.getByName(registryObjectName(network, at)))
 }
 
-type Heard = { heard(summary: RoomSummary): Promise<void> }
+type Heard = { reportRoom(summary: RoomSummary): Promise<void> }
 
 /** Sends a summary to its registry, as a room does. */
 export function tell(network: string, summary: RoomSummary): Promise<void> {
-  return (registryOf(summary.room, network) as unknown as Heard).heard(summary)
+  return (registryOf(summary.room, network) as unknown as Heard).reportRoom(summary)
 }
 
 const SILENT: ClientReport = { native: true, delivered: 0, failed: 0, links: [] }

@@ -73,8 +73,10 @@ function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
   if (answer?.kind !== 'closest') return []
   return answer.records.flatMap(({ key, bytes, region }) => {
     const record = readRecord(bytes)
-    const said = record !== undefined && 'value' in record && tryDecodeAnnouncement(record.value)
-    return said ? [{ id: peerIdText(key), region: region ?? said.region, record: toBase64url(bytes) }] : []
+    const announcement = record !== undefined && 'value' in record && tryDecodeAnnouncement(record.value)
+    return announcement
+      ? [{ id: peerIdText(key), region: region ?? announcement.region, record: toBase64url(bytes) }]
+      : []
   })
 }
 

@@ -16,14 +16,14 @@ import { cachedValue, keepValue } from './value-cache.ts'
 /** Shared by all requests of this isolate. */
 const hot = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
 
-const NOBODY = new Uint8Array()
+const NO_PEER = new Uint8Array()
 const FAILED: DhtAnswer = { kind: 'refused', reason: 'internal', retryAfterMs: 1_000 }
 
 /** `asker`: the peer whose pass was shown. Reads need none. */
 export async function ask(
   c: EdgeContext,
   question: DhtQuestion,
-  asker: Uint8Array = NOBODY,
+  asker: Uint8Array = NO_PEER,
 ): Promise<DhtAnswer> {
   if (question.kind === 'get') return get(c, question)
   const request =

@@ -23,13 +23,13 @@ const UNKNOWN = 'unknown'
 /** `record`: the peer's announcement, or undefined if only its id is known. */
 export function peerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
   const signed = record && readSigned(record)
-  const said = signed && tryDecodeAnnouncement(signed.value)
+  const announcement = signed && tryDecodeAnnouncement(signed.value)
   return {
     Schema: 'peer',
     // IPFS writes PeerIds without the multibase prefix.
     ID: base58btc.baseEncode(Uint8Array.from([...MULTIHASH_SHA256, ...peer])),
-    Addrs: said?.addresses.filter((address) => address.startsWith('/')) ?? [],
-    Protocols: said?.capabilities ?? [],
+    Addrs: announcement?.addresses.filter((address) => address.startsWith('/')) ?? [],
+    Protocols: announcement?.capabilities ?? [],
   }
 }
 

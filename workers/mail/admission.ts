@@ -42,14 +42,14 @@ export interface MailboxStub extends LeaseStub {
     limit: number,
   ): Promise<
     | {
-        readonly letters: readonly Pick<StoredEnvelope, 'id' | 'priority' | 'hour' | 'envelope'>[]
+        readonly envelopes: readonly Pick<StoredEnvelope, 'id' | 'priority' | 'hour' | 'envelope'>[]
         readonly cursor: Uint8Array
         readonly more: boolean
       }
     | undefined
   >
   /** Returns how many of them existed, or undefined if they could not be deleted now. */
-  took(ids: readonly Uint8Array[]): Promise<number | undefined>
+  deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
   /** Returns how many one-time prekeys are left. */
   publish(publication: Uint8Array): Promise<number>
   opened(): Promise<boolean>

@@ -3,11 +3,11 @@
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { LETTER_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import {
+  MAILBOX_ACK_IDS_MAX,
   MAILBOX_MESSAGE_BYTES_MAX,
-  MAILBOX_PAGE_LETTERS_MAX,
-  MAILBOX_TOOK_MAX,
+  MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
@@ -84,7 +84,7 @@ export const envelopeRoutes: Routes = {
     query: {
       ...mailboxQuery,
       cursor: described('Of the previous page', base64url),
-      limit: described('Envelopes of a page', integer({ minimum: 1, default: MAILBOX_PAGE_LETTERS_MAX })),
+      limit: described('Envelopes of a page', integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX })),
     },
     answers: { 200: json('A page', EnvelopePage) },
     errors: { 404: ['no-such-mailbox'] },
@@ -162,7 +162,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   if (refused !== undefined) return refused
 
   const cursor = c.req.query('cursor')
-  const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_LETTERS_MAX)
+  const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
   const page = await stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit)
@@ -174,7 +174,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
       'invalid cursor; use the cursor of the previous page, or none to start over',
     )
 
-  const messages = page.letters.map(({ id, priority, hour, envelope }) => ({
+  const messages = page.envelopes.map(({ id, priority, hour, envelope }) => ({
     id: toBase64url(id),
     priority,
     hour,
@@ -190,24 +190,24 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   if (refused !== undefined) return refused
 
   const ids = (c.req.param('ids') ?? '').split(',').map(bytesOf)
-  if (ids.length > MAILBOX_TOOK_MAX)
+  if (ids.length > MAILBOX_ACK_IDS_MAX)
     return refuse(
       c,
       413,
       'too-large',
-      `${ids.length} ids in one request; at most ${MAILBOX_TOOK_MAX} are allowed`,
+      `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`,
     )
-  if (!ids.every((id) => id.length === LETTER_ID_BYTES))
+  if (!ids.every((id) => id.length === ENVELOPE_ID_BYTES))
     return refuse(
       c,
       400,
       'malformed',
-      `each id must be ${LETTER_ID_BYTES} bytes in base64url, separated by commas`,
+      `each id must be ${ENVELOPE_ID_BYTES} bytes in base64url, separated by commas`,
     )
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const taken = await stub.took(ids)
+  const taken = await stub.deleteEnvelopes(ids)
   if (taken === undefined)
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
   return c.json({ taken }, 200, NO_STORE)

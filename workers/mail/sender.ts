@@ -5,7 +5,7 @@ import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import {
   PREKEY_STAMP_CONTENT,
-  type ProofDesk,
+  type ProofContext,
   senderSource,
   verifyStamp,
 } from '../../protocol/mail/crypto/put-proof.ts'
@@ -18,7 +18,7 @@ export async function senderAddress(c: EdgeContext): Promise<string | undefined>
 }
 
 /** An invalid stamp counts as a missing one. */
-export async function prekeyDrawOf(c: EdgeContext, keys: ProofDesk): Promise<PrekeyDraw> {
+export async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
   const source = await senderSource(keys.hash, keys.mailbox, await senderAddress(c))
   const [challenge, stamp] = (c.req.query('stamp') ?? '').split('.').map((part) => fromBase64url(part))
   if (challenge === undefined || stamp === undefined) return { source, challenge: undefined }

@@ -11,7 +11,7 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
 import { type HealthBody, healthBody } from './health.ts'
-import { lookAt, watchEveryMs } from './snapshots.ts'
+import { takeSnapshot, watchEveryMs } from './snapshots.ts'
 import { countStream } from './stream-limit.ts'
 import { maySeePeers, peerIdsOf, WHO_SEES } from './topology.ts'
 
@@ -65,7 +65,7 @@ interface WatchedNetwork {
   readonly maySee: boolean
 }
 
-interface Look {
+interface Snapshot {
   readonly health: HealthBody
   /** The regions of peers, by PeerId. */
   readonly peers: ReadonlyMap<string, string>
@@ -80,10 +80,10 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   const everyMs = watchEveryMs(watched.c)
   const endAtMs = Date.now() + WATCH_FOR_MS
   let events = 0
-  let before: Look | undefined
+  let before: Snapshot | undefined
   let gone: (() => void) | undefined
   let ended = false
-  const say = (event: string, data: unknown) =>
+  const formatEvent = (event: string, data: unknown) =>
     `id: ${++events}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
   return new ReadableStream<Uint8Array>(
     {
@@ -97,10 +97,10 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
         if (Date.now() >= endAtMs) return controller.close()
         const now = await look(watched)
         if (ended) return
-        const told = changes(before, now).map(([event, data]) => say(event, data))
+        const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
         before = now
         // Sends a comment if nothing changed, because only a write shows that the client is gone.
-        const text = told.length === 0 ? ': nothing new\n\n' : told.join('')
+        const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
         controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
       },
       cancel() {
@@ -113,12 +113,12 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   )
 }
 
-async function look({ c, maySee }: WatchedNetwork): Promise<Look> {
+async function look({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   const network = c.get('network')
-  const looks = await lookAt(c, network)
-  const heard = looks.filter((each) => each !== undefined)
+  const snapshots = await takeSnapshot(c, network)
+  const answered = snapshots.filter((each) => each !== undefined)
   const topology = mergeTopologies(
-    heard.map((each) => each.topology),
+    answered.map((each) => each.topology),
     WATCH_PEERS_MAX,
   )
   const names = maySee ? peerIdsOf(topology) : []
@@ -127,35 +127,36 @@ async function look({ c, maySee }: WatchedNetwork): Promise<Look> {
     health: healthBody(
       c,
       network,
-      heard.map(({ view }) => view),
+      answered.map(({ view }) => view),
     ),
     peers: new Map(names.map((name, at) => [name, regionName(topology.regions[at] ?? 0)])),
     listed: new Map(listings.map((listing) => [listing.id as string, listing])),
-    partial: heard.length < looks.length,
+    partial: answered.length < snapshots.length,
   }
 }
 
 type Change = readonly [event: string, data: unknown]
 
-export function changes(before: Look | undefined, now: Look): readonly Change[] {
-  const said: Change[] = []
+export function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
+  const events: Change[] = []
   const { history: _, atMs, ...health } = now.health
-  if (before === undefined || differs(before.health, now.health)) said.push(['health', { atMs, ...health }])
-  if (before === undefined) return said
+  if (before === undefined || differs(before.health, now.health)) events.push(['health', { atMs, ...health }])
+  if (before === undefined) return events
   // If a registry did not answer, its peers are missing, but may still be there. So joins and leaves are not reported.
-  if (!before.partial && !now.partial) said.push(...comings(before, now))
+  if (!before.partial && !now.partial) events.push(...peerChanges(before, now))
   const more = moreRefusals(before.health.refusals, now.health.refusals)
-  if (Object.keys(more).length > 0) said.push(['refusals', more])
-  return said
+  if (Object.keys(more).length > 0) events.push(['refusals', more])
+  return events
 }
 
-function comings(before: Look, now: Look): readonly Change[] {
-  const said: Change[] = []
-  for (const [id, region] of now.peers) if (!before.peers.has(id)) said.push(['peer-joined', { id, region }])
-  for (const [id, region] of before.peers) if (!now.peers.has(id)) said.push(['peer-left', { id, region }])
-  for (const [id, listing] of now.listed) if (!before.listed.has(id)) said.push(['blacklisted', listing])
-  for (const id of before.listed.keys()) if (!now.listed.has(id)) said.push(['unblacklisted', { id }])
-  return said
+function peerChanges(before: Snapshot, now: Snapshot): readonly Change[] {
+  const events: Change[] = []
+  for (const [id, region] of now.peers)
+    if (!before.peers.has(id)) events.push(['peer-joined', { id, region }])
+  for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
+  for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
+  for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
+  return events
 }
 
 function differs(a: HealthBody, b: HealthBody): boolean {

@@ -177,8 +177,8 @@ export function healthBody(c: EdgeContext, network: string, views: readonly Regi
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const { health, mail, mailMissing } = await askFigures(c, c.get('network'))
   const { mailboxes, behind, gauges } = mail
-  const { letters, bytes } = gauges
-  const waiting = { mailboxes, behind, letters, bytes, partial: mailMissing > 0 }
+  const { envelopes, bytes } = gauges
+  const waiting = { mailboxes, behind, letters: envelopes, bytes, partial: mailMissing > 0 }
   const body: TypeOf<typeof Health> = { ...health, mail: waiting }
   return c.json(body, 200, { 'Cache-Control': 'no-store' })
 }
@@ -189,7 +189,7 @@ async function queueStats(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const totals = await Promise.all(registriesOf(c, network).map((registry) => registry.totals()))
   const { mailboxes, behind, counts, gauges } = totals.reduce(addTotals, NO_MAIL)
-  const { letters, bytes, oldestHour } = gauges
+  const { envelopes, bytes, oldestHour } = gauges
   const { accepted, delivered, acknowledged, expired, known, refused } = counts
   const sum = (of: Readonly<Record<string, number>>) => Object.values(of).reduce((a, b) => a + b, 0)
   const priorities = PRIORITIES.map((priority) => [
@@ -207,7 +207,7 @@ async function queueStats(c: EdgeContext): Promise<Response> {
     mailboxes,
     behind,
     total: {
-      depth: letters,
+      depth: envelopes,
       bytes,
       // A mailbox stores only the hour of a message.
       oldestAgeMs: oldestHour === null ? null : Math.max(0, Date.now() - oldestHour * HOUR_MS),

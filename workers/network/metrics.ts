@@ -41,7 +41,7 @@ export async function writeNetworks(
         ]),
       ),
     )
-  each('waypost_network_health', 'How a network does: 1 for the word that fits.', 'status', ({ health }) =>
+  each('waypost_network_health', 'Health of a network: 1 for its current status.', 'status', ({ health }) =>
     Object.fromEntries(STATUSES.map((status) => [status, Number(status === health.status)])),
   )
   one(
@@ -56,7 +56,7 @@ export async function writeNetworks(
     return { direct, relay }
   })
   one('waypost_network_mailboxes', 'Mailboxes.', ({ mail }) => mail.mailboxes)
-  each('waypost_network_letters', 'Letters that wait, by priority.', 'priority', ({ mail }) =>
+  each('waypost_network_letters', 'Stored envelopes, by priority.', 'priority', ({ mail }) =>
     Object.fromEntries(PRIORITIES.map((priority) => [priority, mail.gauges.byPriority[priority]])),
   )
   one('waypost_network_letter_bytes', 'Their bytes.', ({ mail }) => mail.gauges.bytes)

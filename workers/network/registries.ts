@@ -15,13 +15,13 @@ export interface RegistryStub {
   totals(): Promise<MailTotals>
   /** `mail` is absent if the mailboxes did not answer in time. */
   figures(): Promise<{ readonly view: RegistryView; readonly mail?: MailTotals }>
-  look(peers: number): Promise<RegistryLook>
+  look(peers: number): Promise<RegistrySnapshot>
   topology(limit: number): Promise<TopologyPart>
   peer(id: Uint8Array): Promise<readonly PeerInRoom[]>
 }
 
 /** All that a watcher sees. */
-export interface RegistryLook {
+export interface RegistrySnapshot {
   readonly view: RegistryView
   readonly topology: TopologyPart
 }
@@ -53,8 +53,8 @@ export async function askRegistries<T>(
   question: (registry: RegistryStub) => Promise<T>,
 ): Promise<Answers<T>> {
   const asked = registriesOf(c, network).map((registry) => soon(() => question(registry)))
-  const heard = (await Promise.all(asked)).filter((answer) => answer !== undefined)
-  return { answers: heard.map(({ value }) => value), missing: REGISTRIES - heard.length }
+  const answered = (await Promise.all(asked)).filter((answer) => answer !== undefined)
+  return { answers: answered.map(({ value }) => value), missing: REGISTRIES - answered.length }
 }
 
 /** Resolves with undefined if the answer fails or is late. */

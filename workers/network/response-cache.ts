@@ -10,14 +10,14 @@ interface Entry<T> {
 
 export class Shared<T> {
   readonly #most: number
-  readonly #patienceMs: number
+  readonly #timeoutMs: number
   /** The least recently used first. */
   readonly #entries = new Map<string, Entry<T>>()
 
-  /** `patienceMs`: a request in progress counts as failed after this time. */
-  constructor(most: number, patienceMs: number) {
+  /** `timeoutMs`: a request in progress counts as failed after this time. */
+  constructor(most: number, timeoutMs: number) {
     this.#most = most
-    this.#patienceMs = patienceMs
+    this.#timeoutMs = timeoutMs
   }
 
   /**
@@ -28,7 +28,7 @@ export class Shared<T> {
     const nowMs = Date.now()
     const entry = this.#entry(key)
     const { value } = entry
-    if (value !== undefined && (nowMs - entry.atMs < freshMs || nowMs - entry.askedAtMs < this.#patienceMs))
+    if (value !== undefined && (nowMs - entry.atMs < freshMs || nowMs - entry.askedAtMs < this.#timeoutMs))
       return value
     entry.askedAtMs = nowMs
     try {

@@ -10,16 +10,16 @@ import {
   WATCHED_NETWORKS_MAX,
 } from '../../protocol/network/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { type RegistryLook, registriesOf, reportPeriodMs, soon } from './registries.ts'
+import { type RegistrySnapshot, registriesOf, reportPeriodMs, soon } from './registries.ts'
 import { Shared } from './response-cache.ts'
 
 interface Known {
-  readonly look: RegistryLook
+  readonly look: RegistrySnapshot
   readonly atMs: number
 }
 
 /** By registry; undefined for one that did not answer. */
-export type Looks = readonly (RegistryLook | undefined)[]
+export type RegistrySnapshots = readonly (RegistrySnapshot | undefined)[]
 
 const shared = new Shared<readonly (Known | undefined)[]>(WATCHED_NETWORKS_MAX, REGISTRY_ANSWER_MS + 1_000)
 
@@ -35,7 +35,7 @@ function quietMs(c: EdgeContext): number {
   return periodMs === 0 ? WATCH_QUIET_MS : Math.min(WATCH_QUIET_MS, periodMs / 4)
 }
 
-export async function lookAt(c: EdgeContext, network: string): Promise<Looks> {
+export async function takeSnapshot(c: EdgeContext, network: string): Promise<RegistrySnapshots> {
   // Data that is up to half a period old is shared, so that watchers do not each cause new requests.
   const known = await shared.get(network, watchEveryMs(c) / 2, (before) => look(c, network, before))
   return known.map((each) => each?.look)

@@ -20,11 +20,11 @@ import {
 } from './envelope.ts'
 import {
   type Address,
+  acceptSession,
   addressBox,
-  beginThere,
   introductionBox,
   readAddress,
-  readLetter,
+  readInitialMessage,
 } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero, parsed, readU48 } from './layout.ts'
@@ -39,8 +39,8 @@ import {
   type SignedPrekey,
   spent,
 } from './prekeys.ts'
-import { closed, hear, tagOf, turnSecrets } from './ratchet.ts'
-import type { Correspondence, Doors, HearingChain, Session } from './session.ts'
+import { closed, receivingKey, tagOf, turnSecrets } from './ratchet.ts'
+import type { Correspondence, HeaderKeys, ReceivingChain, Session } from './session.ts'
 import { newCorrespondence, withSession } from './session-record.ts'
 
 /** The keys and sessions of this client. */
@@ -86,9 +86,9 @@ export async function openEnvelope(
 interface Place {
   readonly correspondence: Correspondence
   readonly session: Session
-  readonly doors: Doors
+  readonly headerKeys: HeaderKeys
   /** Undefined if the envelope begins the peer's next turn. */
-  readonly chain: HearingChain | undefined
+  readonly chain: ReceivingChain | undefined
 }
 
 /** HMACs that are computed at the same time. Enough to keep all threads busy, and few enough to stop early after a match. */
@@ -102,7 +102,7 @@ async function placeOf(
   const places = correspondences.flatMap(placesOf)
   for (let at = 0; at < places.length; at += TRIED_AT_ONCE) {
     const tried = places.slice(at, at + TRIED_AT_ONCE)
-    const tags = await Promise.all(tried.map(({ doors }) => tagOf(hash, doors.tags, salt)))
+    const tags = await Promise.all(tried.map(({ headerKeys }) => tagOf(hash, headerKeys.tags, salt)))
     const found = tags.findIndex((one) => equalMacs(one, tag))
     if (found >= 0) return tried[found]
   }
@@ -111,12 +111,12 @@ async function placeOf(
 
 function placesOf(correspondence: Correspondence): readonly Place[] {
   return correspondence.sessions.flatMap((session) => {
-    const { phase, hearing } = session
-    const answer = phase.kind === 'speaking' ? [{ doors: phase.answer, chain: undefined }] : []
-    const heard = hearing.flatMap((chain) =>
-      chain.doors === undefined ? [] : [{ doors: chain.doors, chain }],
+    const { phase, receiving } = session
+    const answer = phase.kind === 'speaking' ? [{ headerKeys: phase.answer, chain: undefined }] : []
+    const received = receiving.flatMap((chain) =>
+      chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
     )
-    return [...answer, ...heard].map((place) => ({ correspondence, session, ...place }))
+    return [...answer, ...received].map((place) => ({ correspondence, session, ...place }))
   })
 }
 
@@ -147,7 +147,7 @@ async function openLater(
   nowMs: number,
 ): Promise<Answer> {
   const [at, end] = [headerAt(envelope.length), bodyAt('later', envelope.length)]
-  const { key, nonce } = await salted(suite, place.doors.headers, SEAL_HEADER, salt)
+  const { key, nonce } = await salted(suite, place.headerKeys.headers, SEAL_HEADER, salt)
   const bytes = await key.open(nonce, envelope.slice(0, at), envelope.slice(at, end))
   const header = bytes && readHeader(bytes)
   if (header === undefined) return dropped('unopened')
@@ -160,22 +160,22 @@ async function openLater(
 /** Returns the session with the peer's next turn. The caller keeps it only if a message of that turn can be decrypted. */
 async function nextTurn(
   suite: Suite,
-  { session, doors }: Place,
+  { session, headerKeys }: Place,
   header: Header,
   nowMs: number,
 ): Promise<Session | MailDrop> {
-  const { phase, hearing } = session
+  const { phase, receiving } = session
   if (phase.kind !== 'speaking') return 'unopened'
   const pair = await suite.kem.keyPair(phase.seed)
   const sharedSecret = await pair.decapsulate(header.ciphertext)
   if (sharedSecret === undefined || (await suite.kem.encapsulate(header.ratchetKey)) === undefined)
     return 'not-a-key'
-  const [last, ...older] = hearing
+  const [last, ...older] = receiving
   const over = last && (await closed(suite.hash, last, header.before, nowMs))
   if (over === 'too-far') return over
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
-  const begun: HearingChain = { turn, doors, key: chain, next: 0, skipped: [] }
+  const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
   const before = [...(over === undefined ? [] : [over]), ...older].filter(({ skipped }) => skipped.length > 0)
   return {
     ...session,
@@ -183,7 +183,7 @@ async function nextTurn(
     root,
     peerLife: session.peerLife || Math.max(1, Math.min(header.life, nowMs + MAIL_CLOCK_SKEW_MS)),
     phase: { kind: 'listening', peerKey: header.ratchetKey.slice(), before: phase.next },
-    hearing: [begun, ...before],
+    receiving: [begun, ...before],
   }
 }
 
@@ -203,18 +203,18 @@ async function openOn(
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<Answer> {
-  const chain = session.hearing.find((one) => one.turn === turn)
-  const heard = chain === undefined ? 'replayed' : await hear(suite.hash, chain, number, nowMs)
-  if (typeof heard === 'string') return dropped(heard)
+  const chain = session.receiving.find((one) => one.turn === turn)
+  const received = chain === undefined ? 'replayed' : await receivingKey(suite.hash, chain, number, nowMs)
+  if (typeof received === 'string') return dropped(received)
   const at = bodyAt(turn === 0 ? 'first' : 'later', envelope.length)
-  const content = await openBody(await salted(suite, heard.messageKey, SEAL_BODY, salt), envelope, at)
+  const content = await openBody(await salted(suite, received.messageKey, SEAL_BODY, salt), envelope, at)
   if (typeof content === 'string') return dropped(content)
-  const hearing = session.hearing.map((one) => (one === chain ? heard.chain : one))
+  const receiving = session.receiving.map((one) => (one === chain ? received.chain : one))
   return {
     kind: 'opened',
     from: correspondence.peer,
     content,
-    correspondence: withSession(correspondence, { ...session, hearing }, nowMs),
+    correspondence: withSession(correspondence, { ...session, receiving }, nowMs),
     prekeys: me.prekeys,
     introduced: false,
   }
@@ -299,11 +299,11 @@ async function introduced(
   const end = bodyAt('first', envelope.length)
   const sealed = envelope.slice(INTRODUCTION_AT, end)
   const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_AT), sealed)
-  const letter = bytes && readLetter(bytes)
-  if (letter === undefined) return 'unopened'
+  const initialMessage = bytes && readInitialMessage(bytes)
+  if (initialMessage === undefined) return 'unopened'
   const oneTimeKey = pair?.publicKey
   const to = { recipient: id, signedPrekey: signedKey, oneTimeKey, oneTimeId, ciphertext }
-  return beginThere(suite, to, session.slice(), letter, nowMs)
+  return acceptSession(suite, to, session.slice(), initialMessage, nowMs)
 }
 
 async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId, ciphertext }: Address) {

@@ -20,7 +20,7 @@ import {
   u48,
 } from './layout.ts'
 import type { Bundle } from './prekey-bundle.ts'
-import { doorsOf, firstTurn } from './ratchet.ts'
+import { firstTurn, headerKeysOf } from './ratchet.ts'
 import type { Introduction, Session } from './session.ts'
 
 /** This client, and the mailbox for answers. */
@@ -40,12 +40,12 @@ export interface InitialMessage {
   readonly secret: Uint8Array
 }
 
-function writeLetter(letter: InitialMessage): Uint8Array {
-  const { publicKey, signature, hour, life, mailbox, ratchetKey, secret } = letter
+function writeInitialMessage(initialMessage: InitialMessage): Uint8Array {
+  const { publicKey, signature, hour, life, mailbox, ratchetKey, secret } = initialMessage
   return concat([publicKey, signature, u32(hour), u48(life), mailbox, ratchetKey, secret])
 }
 
-export function readLetter(bytes: Uint8Array): InitialMessage | undefined {
+export function readInitialMessage(bytes: Uint8Array): InitialMessage | undefined {
   return parsed(bytes, (reader) => ({
     publicKey: reader.bytes(SIZES.signaturePublicKey),
     signature: reader.bytes(SIZES.signature),
@@ -73,10 +73,10 @@ function transcriptOf(
   { hash }: Suite,
   to: Addressed,
   sender: Uint8Array,
-  letter: Omit<InitialMessage, 'publicKey' | 'signature'>,
+  initialMessage: Omit<InitialMessage, 'publicKey' | 'signature'>,
 ): Promise<Uint8Array> {
   const { recipient, signedPrekey, oneTimeKey = NO_KEY, oneTimeId, ciphertext } = to
-  const { hour, life, mailbox, ratchetKey, secret } = letter
+  const { hour, life, mailbox, ratchetKey, secret } = initialMessage
   const keys = [recipient, signedPrekey, oneTimeKey, oneTimeId, ciphertext]
   return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(life), mailbox, ratchetKey, secret)
 }
@@ -126,7 +126,7 @@ export function readAddress(bytes: Uint8Array): Address | undefined {
 // ---- new sessions -----------------------------------------------------------------------------------------------
 
 /** Begins a session with the owner of the bundle. */
-export async function beginHere(
+export async function initiateSession(
   suite: Suite,
   { identity, mailbox }: Sender,
   bundle: Bundle,
@@ -143,18 +143,18 @@ export async function beginHere(
   }
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
-  const said = { hour: hourOf(nowMs), life, mailbox, ratchetKey, secret: suite.random(32) }
-  const transcript = await transcriptOf(suite, to, identity.id, said)
+  const unsigned = { hour: hourOf(nowMs), life, mailbox, ratchetKey, secret: suite.random(32) }
+  const transcript = await transcriptOf(suite, to, identity.id, unsigned)
   const signature = await identity.key.sign(SIGN_FIRST, transcript)
   const introduction: Introduction = {
     signedPrekey: to.signedPrekey,
     oneTimeId: to.oneTimeId,
     ciphertext: to.ciphertext,
     oneTimeSecret: oneTime?.sharedSecret ?? new Uint8Array(SIZES.sharedSecret),
-    letter: writeLetter({ ...said, publicKey: identity.key.publicKey, signature }),
+    initialMessage: writeInitialMessage({ ...unsigned, publicKey: identity.key.publicKey, signature }),
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
-  const { root, chain } = await firstTurn(suite.hash, said.secret, transcript)
+  const { root, chain } = await firstTurn(suite.hash, unsigned.secret, transcript)
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
     begun: 'here',
@@ -166,20 +166,20 @@ export async function beginHere(
       key: chain,
       next: 0,
       before: 0,
-      doors: undefined,
+      headerKeys: undefined,
       introduction,
       ciphertext: new Uint8Array(SIZES.kemCiphertext),
       ratchetKey,
       seed,
-      answer: await doorsOf(suite.hash, root, 1),
+      answer: await headerKeysOf(suite.hash, root, 1),
     },
-    hearing: [],
+    receiving: [],
   }
 }
 
 export async function encapsulated(suite: Suite, publicKey: Uint8Array) {
   const made = await suite.kem.encapsulate(publicKey)
-  if (made === undefined) throw new TypeError('a key of a bundle is checked when it is read')
+  if (made === undefined) throw new TypeError('invalid prekey: it must be checked when the bundle is read')
   return made
 }
 
@@ -190,32 +190,39 @@ export interface Begun {
 }
 
 /** Verifies the peer's introduction, and returns the session that it begins. Cheap checks come before the signature. */
-export async function beginThere(
+export async function acceptSession(
   suite: Suite,
   to: Addressed,
   id: Uint8Array,
-  letter: InitialMessage,
+  initialMessage: InitialMessage,
   nowMs: number,
 ): Promise<Begun | MailDrop> {
-  const from = await peerIdOf(suite.hash, letter.publicKey)
+  const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
-  const writtenMs = letter.hour * HOUR_MS
-  const isEarly = Math.max(writtenMs, letter.life) > nowMs + MAIL_CLOCK_SKEW_MS
+  const writtenMs = initialMessage.hour * HOUR_MS
+  const isEarly = Math.max(writtenMs, initialMessage.life) > nowMs + MAIL_CLOCK_SKEW_MS
   if (isEarly || writtenMs < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS) return 'hour'
-  const transcript = await transcriptOf(suite, to, from, letter)
+  const transcript = await transcriptOf(suite, to, from, initialMessage)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) return 'misaddressed'
-  if (!(await suite.signatures.verify(letter.publicKey, SIGN_FIRST, transcript, letter.signature)))
+  if (
+    !(await suite.signatures.verify(
+      initialMessage.publicKey,
+      SIGN_FIRST,
+      transcript,
+      initialMessage.signature,
+    ))
+  )
     return 'signature'
-  if ((await suite.kem.encapsulate(letter.ratchetKey)) === undefined) return 'not-a-key'
-  const { root, chain } = await firstTurn(suite.hash, letter.secret, transcript)
+  if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) return 'not-a-key'
+  const { root, chain } = await firstTurn(suite.hash, initialMessage.secret, transcript)
   const session: Session = {
     id,
     begun: 'there',
-    peerLife: Math.max(1, letter.life),
+    peerLife: Math.max(1, initialMessage.life),
     turn: 0,
     root,
-    phase: { kind: 'listening', peerKey: letter.ratchetKey.slice(), before: 0 },
-    hearing: [{ turn: 0, doors: undefined, key: chain, next: 0, skipped: [] }],
+    phase: { kind: 'listening', peerKey: initialMessage.ratchetKey.slice(), before: 0 },
+    receiving: [{ turn: 0, headerKeys: undefined, key: chain, next: 0, skipped: [] }],
   }
-  return { from, mailbox: letter.mailbox.slice(), session }
+  return { from, mailbox: initialMessage.mailbox.slice(), session }
 }

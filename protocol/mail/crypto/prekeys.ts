@@ -86,7 +86,7 @@ export async function replenish(
   const kept = forgetOldPrekeys(before, nowMs)
   const newest = kept.signed[0]
   if (newest === undefined || newest.endHour <= hourOf(nowMs))
-    throw new TypeError('no signed prekey to go with')
+    throw new TypeError('one-time prekeys need a signed prekey')
   return publish(suite, owner, kept, hourOf(nowMs), count)
 }
 
@@ -115,7 +115,7 @@ async function publish(
   const parts = made.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
   const oneTime = [
     ...made.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
-    ...hastened(kept.oneTime, nowHour),
+    ...withEarlierErasure(kept.oneTime, nowHour),
   ]
   return {
     publication: concat([covered, key.publicKey, signature, ...parts]),
@@ -125,10 +125,13 @@ async function publish(
 
 /** The edge gives out only the new signed prekey. Earlier ones stay while introductions to them are repeated or may arrive late. */
 function superseded(prekeys: Prekeys, nowHour: number): Prekeys {
-  return { ...prekeys, signed: hastened(prekeys.signed, nowHour) }
+  return { ...prekeys, signed: withEarlierErasure(prekeys.signed, nowHour) }
 }
 
-function hastened<Key extends { readonly eraseHour: number }>(keys: readonly Key[], nowHour: number): Key[] {
+function withEarlierErasure<Key extends { readonly eraseHour: number }>(
+  keys: readonly Key[],
+  nowHour: number,
+): Key[] {
   return keys.map((key) => ({ ...key, eraseHour: Math.min(key.eraseHour, nowHour + LINGER_HOURS) }))
 }
 

@@ -15,7 +15,7 @@ import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
 import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
 import type { MailRefusal } from '../frame-types.ts'
-import { LETTER_ID_BYTES, type Proof } from '../frames.ts'
+import { ENVELOPE_ID_BYTES, type Proof } from '../frames.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { AccessRules, SenderKind } from '../mailbox/types.ts'
 import { ACCESS, STAMP } from './labels.ts'
@@ -29,7 +29,7 @@ export const dayOf = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
 
 /** Proofs authenticate this hash of the whole envelope. Its first 16 bytes are the envelope's id. */
 export const envelopeHash = (hash: Hash, envelope: Uint8Array): Promise<Uint8Array> => hash.sha256(envelope)
-export const letterId = (ofEnvelope: Uint8Array): Uint8Array => ofEnvelope.slice(0, LETTER_ID_BYTES)
+export const envelopeIdOf = (ofEnvelope: Uint8Array): Uint8Array => ofEnvelope.slice(0, ENVELOPE_ID_BYTES)
 
 export function accessMac(
   hash: Hash,
@@ -86,7 +86,7 @@ export async function senderSource(
 }
 
 /** The data with which a mailbox checks proofs. */
-export interface ProofDesk {
+export interface ProofContext {
   readonly hash: Hash
   readonly ring: KeyRing
   readonly mailbox: Uint8Array
@@ -107,7 +107,7 @@ export interface Proven {
  * work.
  */
 export async function verifyProof(
-  desk: ProofDesk,
+  context: ProofContext,
   { proof, envelope }: { readonly proof: Proof; readonly envelope: Uint8Array },
   rules: AccessRules,
   nowMs: number,
@@ -115,19 +115,19 @@ export async function verifyProof(
   if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return 'too-large'
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
   if (!sizes.includes(envelope.length)) return 'malformed'
-  const { hash, mailbox } = desk
+  const { hash, mailbox } = context
   if (proof.kind === 'access') {
     if (rules.keys.length === 0 || !isDayNear(proof.day, nowMs)) return 'bad-access'
     const ofEnvelope = await envelopeHash(hash, envelope)
     const fits = await checkAccess(hash, rules.keys, mailbox, proof, ofEnvelope, nowMs)
-    return fits ? { sender: 'contact', id: letterId(ofEnvelope) } : 'bad-access'
+    return fits ? { sender: 'contact', id: envelopeIdOf(ofEnvelope) } : 'bad-access'
   }
   if (!rules.strangers) return 'blocked'
-  return verifyStamp(desk, proof, envelope, nowMs)
+  return verifyStamp(context, proof, envelope, nowMs)
 }
 
 export async function verifyStamp(
-  { hash, ring, resource }: ProofDesk,
+  { hash, ring, resource }: ProofContext,
   { challenge: bytes, stamp }: Extract<Proof, { kind: 'stamp' }>,
   envelope: Uint8Array,
   nowMs: number,
@@ -137,7 +137,7 @@ export async function verifyStamp(
   const ofEnvelope = await envelopeHash(hash, envelope)
   const place = await stampPlace(hash, resource, ofEnvelope)
   if (!(await isStamped(hash, challenge, place, stamp))) return 'bad-stamp'
-  return { sender: 'stranger', id: letterId(ofEnvelope) }
+  return { sender: 'stranger', id: envelopeIdOf(ofEnvelope) }
 }
 
 const refusalOf = (why: AdmissionRefusal): MailRefusal => (why === 'expired' ? 'stale-stamp' : 'bad-stamp')

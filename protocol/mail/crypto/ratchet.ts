@@ -14,7 +14,7 @@ import {
   TURN_ROOT,
 } from './labels.ts'
 import { expand, u32 } from './layout.ts'
-import type { Doors, HearingChain, Session, Skipped, Speaking } from './session.ts'
+import type { HeaderKeys, ReceivingChain, Session, Skipped, Speaking } from './session.ts'
 
 /** The root key, and the first key of the turn's chain. */
 export interface TurnSecrets {
@@ -52,7 +52,7 @@ export async function turnSecrets(
 }
 
 /** Derives the keys from the root of the previous turn. So the recipient can find a turn before it has decrypted any message of it. */
-export async function doorsOf(hash: Hash, root: Uint8Array, turn: number): Promise<Doors> {
+export async function headerKeysOf(hash: Hash, root: Uint8Array, turn: number): Promise<HeaderKeys> {
   return {
     tags: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
     headers: await expand(hash, root, NEXT_HEADERS, [u32(turn)]),
@@ -65,7 +65,7 @@ export async function tagOf(hash: Hash, tags: Uint8Array, salt: Uint8Array): Pro
 
 // ---- sending ----------------------------------------------------------------------------------------------------
 
-export interface Spoke {
+export interface SendingStep {
   readonly session: Session
   readonly speaking: Speaking
   /** The key of the message that is being sent. */
@@ -74,7 +74,7 @@ export interface Spoke {
 }
 
 /** Returns the key of our next message. Begins a new turn if the peer's message was the last. */
-export async function speak(suite: Suite, session: Session): Promise<Spoke> {
+export async function nextSendingKey(suite: Suite, session: Session): Promise<SendingStep> {
   const begun = session.phase.kind === 'speaking' ? session : await beginTurn(suite, session)
   const phase = begun.phase as Speaking
   const { messageKey, chain } = await step(suite.hash, phase.key)
@@ -98,12 +98,12 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
     key: secrets.chain,
     next: 0,
     before: phase.before,
-    doors: await doorsOf(suite.hash, root, turn),
+    headerKeys: await headerKeysOf(suite.hash, root, turn),
     introduction: undefined,
     ciphertext,
     ratchetKey,
     seed,
-    answer: await doorsOf(suite.hash, secrets.root, turn + 1),
+    answer: await headerKeysOf(suite.hash, secrets.root, turn + 1),
   }
   return { ...session, turn, root: secrets.root, phase: speaking }
 }
@@ -121,7 +121,12 @@ async function step(hash: Hash, key: Uint8Array) {
  * Advances the chain to a message number, and keeps the keys of skipped messages. Needs a chain with a key, and a number that is not below
  * `next`.
  */
-async function upTo(hash: Hash, chain: HearingChain, number: number, nowMs: number): Promise<HearingChain> {
+async function upTo(
+  hash: Hash,
+  chain: ReceivingChain,
+  number: number,
+  nowMs: number,
+): Promise<ReceivingChain> {
   const skipped: Skipped[] = [...chain.skipped]
   let key = chain.key
   let next = chain.next
@@ -136,27 +141,27 @@ async function upTo(hash: Hash, chain: HearingChain, number: number, nowMs: numb
 /** Ends a turn of the peer's, and keeps the keys of its missing messages. The peer's next turn has the `length` of this one. */
 export async function closed(
   hash: Hash,
-  chain: HearingChain,
+  chain: ReceivingChain,
   length: number,
   nowMs: number,
-): Promise<HearingChain | 'too-far'> {
+): Promise<ReceivingChain | 'too-far'> {
   if (chain.key === undefined) return chain
   if (length - chain.next > MAIL_SKIPPED_MAX) return 'too-far'
   return { ...(await upTo(hash, chain, length, nowMs)), key: undefined }
 }
 
-export interface Heard {
-  readonly chain: HearingChain
+export interface ReceivingStep {
+  readonly chain: ReceivingChain
   readonly messageKey: Uint8Array
 }
 
 /** Returns the key of one message, and the chain without that key. */
-export async function hear(
+export async function receivingKey(
   hash: Hash,
-  chain: HearingChain,
+  chain: ReceivingChain,
   number: number,
   nowMs: number,
-): Promise<Heard | 'replayed' | 'too-far' | 'unopened'> {
+): Promise<ReceivingStep | 'replayed' | 'too-far' | 'unopened'> {
   const late = chain.skipped.find((one) => one.number === number && one.untilMs > nowMs)
   if (late !== undefined) {
     const skipped = chain.skipped.filter((one) => one !== late)

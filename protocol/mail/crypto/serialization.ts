@@ -8,10 +8,10 @@ import { ID_BYTES, MAILBOX_BYTES, PEER_BYTES, parsed, readU48, SESSION_ID_BYTES,
 import type { Prekeys } from './prekeys.ts'
 import type {
   Correspondence,
-  Doors,
-  HearingChain,
+  HeaderKeys,
   Introduction,
   Listening,
+  ReceivingChain,
   Session,
   Speaking,
 } from './session.ts'
@@ -98,13 +98,13 @@ export function unpackCorrespondence(bytes: Uint8Array): Correspondence | undefi
 }
 
 function writeSession(writer: Writer, session: Session): void {
-  const { id, begun, peerLife, turn, root, phase, hearing } = session
+  const { id, begun, peerLife, turn, root, phase, receiving } = session
   writer.bytes(id).u8(begun === 'here' ? 1 : 0)
   writer.bytes(u48(peerLife)).u32(turn).bytes(root)
   writer.u8(phase.kind === 'speaking' ? 1 : 0)
   if (phase.kind === 'speaking') writeSpeaking(writer, phase)
   else writer.bytes(phase.peerKey).u32(phase.before)
-  list(writer, hearing, (chain) => writeChain(writer, chain))
+  list(writer, receiving, (chain) => writeChain(writer, chain))
 }
 
 function readSession(reader: Reader): Session {
@@ -115,7 +115,7 @@ function readSession(reader: Reader): Session {
     turn: reader.u32(),
     root: copy(reader, KEY_BYTES),
     phase: reader.u8() === 1 ? readSpeaking(reader) : readListening(reader),
-    hearing: readList(reader, () => readChain(reader)),
+    receiving: readList(reader, () => readChain(reader)),
   }
 }
 
@@ -124,12 +124,12 @@ function readListening(reader: Reader): Listening {
 }
 
 function writeSpeaking(writer: Writer, speaking: Speaking): void {
-  const { key, next, before, doors, introduction, ciphertext, ratchetKey, seed, answer } = speaking
+  const { key, next, before, headerKeys, introduction, ciphertext, ratchetKey, seed, answer } = speaking
   writer.bytes(key).u32(next).u32(before)
-  maybe(writer, doors, (both) => writeDoors(writer, both))
+  maybe(writer, headerKeys, (both) => writeHeaderKeys(writer, both))
   maybe(writer, introduction, (one) => writeIntroduction(writer, one))
   writer.bytes(ciphertext).bytes(ratchetKey).bytes(seed)
-  writeDoors(writer, answer)
+  writeHeaderKeys(writer, answer)
 }
 
 function readSpeaking(reader: Reader): Speaking {
@@ -138,27 +138,27 @@ function readSpeaking(reader: Reader): Speaking {
     key: copy(reader, KEY_BYTES),
     next: reader.u32(),
     before: reader.u32(),
-    doors: readMaybe(reader, () => readDoors(reader)),
+    headerKeys: readMaybe(reader, () => readHeaderKeys(reader)),
     introduction: readMaybe(reader, () => readIntroduction(reader)),
     ciphertext: copy(reader, SIZES.kemCiphertext),
     ratchetKey: copy(reader, SIZES.kemPublicKey),
     seed: copy(reader, SIZES.kemSeed),
-    answer: readDoors(reader),
+    answer: readHeaderKeys(reader),
   }
 }
 
-function writeDoors(writer: Writer, { tags, headers }: Doors): void {
+function writeHeaderKeys(writer: Writer, { tags, headers }: HeaderKeys): void {
   writer.bytes(tags).bytes(headers)
 }
 
-function readDoors(reader: Reader): Doors {
+function readHeaderKeys(reader: Reader): HeaderKeys {
   return { tags: copy(reader, KEY_BYTES), headers: copy(reader, KEY_BYTES) }
 }
 
 function writeIntroduction(writer: Writer, introduction: Introduction): void {
-  const { signedPrekey, oneTimeId, ciphertext, oneTimeSecret, letter, untilMs } = introduction
+  const { signedPrekey, oneTimeId, ciphertext, oneTimeSecret, initialMessage, untilMs } = introduction
   writer.bytes(signedPrekey).bytes(oneTimeId).bytes(ciphertext).bytes(oneTimeSecret)
-  writer.bytes(letter).bytes(u48(untilMs))
+  writer.bytes(initialMessage).bytes(u48(untilMs))
 }
 
 function readIntroduction(reader: Reader): Introduction {
@@ -167,23 +167,23 @@ function readIntroduction(reader: Reader): Introduction {
     oneTimeId: copy(reader, ID_BYTES),
     ciphertext: copy(reader, SIZES.kemCiphertext),
     oneTimeSecret: copy(reader, SIZES.sharedSecret),
-    letter: copy(reader, INTRODUCTION_BYTES),
+    initialMessage: copy(reader, INTRODUCTION_BYTES),
     untilMs: readU48(reader),
   }
 }
 
-function writeChain(writer: Writer, { turn, doors, key, next, skipped }: HearingChain): void {
+function writeChain(writer: Writer, { turn, headerKeys, key, next, skipped }: ReceivingChain): void {
   writer.u32(turn)
-  maybe(writer, doors, (both) => writeDoors(writer, both))
+  maybe(writer, headerKeys, (both) => writeHeaderKeys(writer, both))
   maybe(writer, key, (bytes) => writer.bytes(bytes))
   writer.u32(next)
   list(writer, skipped, (one) => writer.u32(one.number).bytes(one.key).bytes(u48(one.untilMs)))
 }
 
-function readChain(reader: Reader): HearingChain {
+function readChain(reader: Reader): ReceivingChain {
   return {
     turn: reader.u32(),
-    doors: readMaybe(reader, () => readDoors(reader)),
+    headerKeys: readMaybe(reader, () => readHeaderKeys(reader)),
     key: readMaybe(reader, () => copy(reader, KEY_BYTES)),
     next: reader.u32(),
     skipped: readList(reader, () => ({

@@ -16,8 +16,8 @@ import {
 } from './envelope.ts'
 import {
   addressBox,
-  beginHere,
   encapsulated,
+  initiateSession,
   introductionBox,
   type Sender,
   writeAddress,
@@ -25,7 +25,7 @@ import {
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { HOUR_MS, MAILBOX_BYTES, PEER_BYTES, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-bundle.ts'
-import { type Spoke, speak, tagOf } from './ratchet.ts'
+import { nextSendingKey, type SendingStep, tagOf } from './ratchet.ts'
 import type { Correspondence, Introduction, Session } from './session.ts'
 
 export type { Sender } from './initial-message.ts'
@@ -42,10 +42,10 @@ export function newCorrespondence(peer: Uint8Array, nowMs: number): Corresponden
  * peer that lost its state has no others. Of these, both sides choose the one with the smallest id. If the peer has not written yet,
  * returns our own session while its introduction is valid. Otherwise returns undefined.
  */
-export function sessionToSpeakOn({ sessions }: Correspondence, nowMs: number): Session | undefined {
+export function sessionToSendOn({ sessions }: Correspondence, nowMs: number): Session | undefined {
   const life = Math.max(...sessions.map(({ peerLife }) => peerLife))
-  const heard = sessions.filter(({ peerLife }) => peerLife > 0 && peerLife === life)
-  if (heard.length > 0) return heard.reduce((least, one) => (isLess(one.id, least.id) ? one : least))
+  const received = sessions.filter(({ peerLife }) => peerLife > 0 && peerLife === life)
+  if (received.length > 0) return received.reduce((least, one) => (isLess(one.id, least.id) ? one : least))
   return sessions.find(({ phase }) => phase.kind === 'speaking' && nowMs < (phase.introduction?.untilMs ?? 0))
 }
 
@@ -56,12 +56,12 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
 
 /** Returns true if the next `seal` starts a session. */
 export function needsBundle(correspondence: Correspondence, nowMs: number): boolean {
-  return sessionToSpeakOn(correspondence, nowMs) === undefined
+  return sessionToSendOn(correspondence, nowMs) === undefined
 }
 
 /** Returns the kind of the next message. `contentMax` has the room for each kind. */
 export function nextKind(correspondence: Correspondence, nowMs: number): MessageKind {
-  const session = sessionToSpeakOn(correspondence, nowMs)
+  const session = sessionToSendOn(correspondence, nowMs)
   return session === undefined || isIntroducing(session) ? 'first' : 'later'
 }
 
@@ -92,15 +92,15 @@ export async function seal(
   if (me.mailbox.length !== MAILBOX_BYTES) throw new RangeError(`a mailbox has ${MAILBOX_BYTES} bytes`)
   const kind = nextKind(correspondence, nowMs)
   const size = sizeFor(kind, content.length)
-  const known = sessionToSpeakOn(correspondence, nowMs)
+  const known = sessionToSendOn(correspondence, nowMs)
   const session = known ?? (await begin(suite, me, correspondence, bundle, nowMs))
-  const spoke = await speak(suite, session)
-  const { introduction } = spoke.speaking
+  const sent = await nextSendingKey(suite, session)
+  const { introduction } = sent.speaking
   const envelope =
     introduction === undefined
-      ? await sealLater(suite, correspondence.life, spoke, content, size)
-      : await sealFirst(suite, correspondence.peer, introduction, spoke, content, size)
-  return { correspondence: withSession(correspondence, spoke.session, nowMs), envelope }
+      ? await sealLater(suite, correspondence.life, sent, content, size)
+      : await sealFirst(suite, correspondence.peer, introduction, sent, content, size)
+  return { correspondence: withSession(correspondence, sent.session, nowMs), envelope }
 }
 
 function begin(
@@ -111,21 +111,21 @@ function begin(
   nowMs: number,
 ): Promise<Session> {
   if (bundle === undefined) throw new TypeError('a first message needs a bundle')
-  if (!equalBytes(bundle.owner, peer)) throw new TypeError('this bundle is of another peer')
+  if (!equalBytes(bundle.owner, peer)) throw new TypeError('the prekey bundle belongs to another peer')
   if (equalBytes(me.identity.id, peer)) throw new TypeError('mail to oneself needs no envelope')
-  if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('this bundle is past its end')
-  return beginHere(suite, me, bundle, life, nowMs)
+  if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('the prekey bundle has expired')
+  return initiateSession(suite, me, bundle, life, nowMs)
 }
 
 async function sealFirst(
   suite: Suite,
   recipient: Uint8Array,
   introduction: Introduction,
-  { session, messageKey, number }: Spoke,
+  { session, messageKey, number }: SendingStep,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { oneTimeId, ciphertext, oneTimeSecret, letter, signedPrekey } = introduction
+  const { oneTimeId, ciphertext, oneTimeSecret, initialMessage, signedPrekey } = introduction
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
   const { ciphertext: slot, sharedSecret } = await encapsulated(suite, signedPrekey)
@@ -135,26 +135,26 @@ async function sealFirst(
   const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
   const psk = oneTimeId.some((byte) => byte !== 0) ? { id: oneTimeId, key: oneTimeSecret } : undefined
   const box = await introductionBox(suite, sharedSecret, recipient, psk)
-  const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, letter)])
+  const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, initialMessage)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), before, content, size)
 }
 
 async function sealLater(
   suite: Suite,
   life: number,
-  { speaking, messageKey, number }: Spoke,
+  { speaking, messageKey, number }: SendingStep,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { doors, ciphertext, ratchetKey, before } = speaking
-  if (doors === undefined) throw new TypeError('only a first turn is found by its introduction')
+  const { headerKeys, ciphertext, ratchetKey, before } = speaking
+  if (headerKeys === undefined) throw new TypeError('only a first turn is found by its introduction')
   const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: await tagOf(suite.hash, doors.tags, salt) })
+  const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
   // All ciphertexts look alike, so the decoy may use any key. Its secret is discarded.
   const decoy = hasSlot(size) ? (await encapsulated(suite, ratchetKey)).ciphertext : new Uint8Array()
   const open = concat([outside, decoy])
   const header = concat([ciphertext, ratchetKey, u48(life), u32(number), u32(before)])
-  const { key, nonce } = await salted(suite, doors.headers, SEAL_HEADER, salt)
+  const { key, nonce } = await salted(suite, headerKeys.headers, SEAL_HEADER, salt)
   const withHeader = concat([open, await key.seal(nonce, open, header)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
 }
@@ -173,22 +173,22 @@ export function withSession(correspondence: Correspondence, session: Session, no
  * old.
  */
 export function forgetOldKeys(correspondence: Correspondence, nowMs: number): Correspondence {
-  const all = correspondence.sessions.flatMap(({ hearing }) => hearing.flatMap(({ skipped }) => skipped))
+  const all = correspondence.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
   const live = all.filter(({ untilMs }) => untilMs > nowMs)
   const tooMany = live.length - MAIL_SKIPPED_MAX
-  const isTidy = ({ hearing }: Session) =>
-    hearing.length <= MAIL_CHAINS_MAX && hearing.slice(1).every(hasKeys)
+  const isTidy = ({ receiving }: Session) =>
+    receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
   if (live.length === all.length && tooMany <= 0 && correspondence.sessions.every(isTidy))
     return correspondence
   const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
   const kept = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
   const tidied = (session: Session): Session => {
-    const chains = session.hearing.map((chain) => ({
+    const chains = session.receiving.map((chain) => ({
       ...chain,
       skipped: chain.skipped.filter((one) => kept.has(one)),
     }))
-    const hearing = chains.filter((chain, i) => i === 0 || hasKeys(chain)).slice(0, MAIL_CHAINS_MAX)
-    return { ...session, hearing }
+    const receiving = chains.filter((chain, i) => i === 0 || hasKeys(chain)).slice(0, MAIL_CHAINS_MAX)
+    return { ...session, receiving }
   }
   return { ...correspondence, sessions: correspondence.sessions.map(tidied) }
 }

@@ -1,7 +1,7 @@
 // The state of an encrypted session with one peer. All objects are immutable. A change returns a new object.
 
 /** Keys of one turn: `tags` finds the turn's messages, and `headers` encrypts their headers. */
-export interface Doors {
+export interface HeaderKeys {
   readonly tags: Uint8Array
   readonly headers: Uint8Array
 }
@@ -14,10 +14,10 @@ export interface Skipped {
 }
 
 /** The receiving keys of one turn. A turn is all that the peer sends between two messages of ours. */
-export interface HearingChain {
+export interface ReceivingChain {
   readonly turn: number
   /** Undefined for turn 0, whose messages are found by our prekeys. */
-  readonly doors: Doors | undefined
+  readonly headerKeys: HeaderKeys | undefined
   /** The key of message number `next`. Undefined after the turn has ended. */
   readonly key: Uint8Array | undefined
   readonly next: number
@@ -32,7 +32,7 @@ export interface Introduction {
   readonly ciphertext: Uint8Array
   readonly oneTimeSecret: Uint8Array
   /** The encoded `InitialMessage`, not encrypted yet. */
-  readonly letter: Uint8Array
+  readonly initialMessage: Uint8Array
   readonly untilMs: number
 }
 
@@ -45,7 +45,7 @@ export interface Speaking {
   /** Number of messages in our previous turn. */
   readonly before: number
   /** Undefined for turn 0, which has an introduction instead. */
-  readonly doors: Doors | undefined
+  readonly headerKeys: HeaderKeys | undefined
   readonly introduction: Introduction | undefined
   /** Each message of the turn has these: a secret that is encapsulated to the peer's last key, and our new key. */
   readonly ciphertext: Uint8Array
@@ -53,7 +53,7 @@ export interface Speaking {
   /** The seed of our new key. It is deleted when the peer answers. */
   readonly seed: Uint8Array
   /** Finds the messages of the peer's answer. */
-  readonly answer: Doors
+  readonly answer: HeaderKeys
 }
 
 /** It is the peer's turn: the last message of the session is the peer's. */
@@ -75,7 +75,7 @@ export interface Session {
   readonly root: Uint8Array
   readonly phase: Speaking | Listening
   /** The peer's turns, the newest first. Only the newest can be open. */
-  readonly hearing: readonly HearingChain[]
+  readonly receiving: readonly ReceivingChain[]
 }
 
 /** All state that we keep for one peer. */

@@ -1,9 +1,9 @@
-// Tracks received envelopes by id. An envelope is held until the host acknowledges it. After that its id is remembered, because `took` has
+// Tracks received envelopes by id. An envelope is held until the host acknowledges it. After that its id is remembered, because `ack` has
 // no answer and may be lost with its socket. Then the mailbox sends the envelope again. If it was acknowledged, it is acknowledged again.
 // If it is held, it is not handed over twice.
 
 import { toBase64url } from '../../core/wire/base64url.ts'
-import { MAILBOX_HELD_WINDOWS, MAILBOX_TAKEN_REMEMBERED, MAILBOX_TOOK_MAX } from '../mailbox/limits.ts'
+import { MAILBOX_ACK_IDS_MAX, MAILBOX_ACKED_IDS_KEPT, MAILBOX_HELD_WINDOWS } from '../mailbox/limits.ts'
 import type { MailboxWindow } from './types.ts'
 
 export class EnvelopeStates {
@@ -12,15 +12,15 @@ export class EnvelopeStates {
   readonly #held = new Map<string, number>()
   #heldBytes = 0
   /** The last acknowledged ids, oldest first. They are copies, because a view would keep the whole message in memory. */
-  readonly #taken = new Map<string, Uint8Array>()
+  readonly #acked = new Map<string, Uint8Array>()
   /** Acknowledged ids that the mailbox must still get. */
-  readonly #unsaid = new Map<string, Uint8Array>()
+  readonly #unsentAcks = new Map<string, Uint8Array>()
 
   constructor(window: MailboxWindow) {
     this.#window = window
   }
 
-  get heldLetters(): number {
+  get heldEnvelopes(): number {
     return this.#held.size
   }
 
@@ -30,16 +30,16 @@ export class EnvelopeStates {
 
   /** True if there is room for another full window. */
   get hasRoom(): boolean {
-    const { letters, bytes } = this.#window
-    return this.#held.size <= letters && this.#heldBytes <= bytes
+    const { envelopes, bytes } = this.#window
+    return this.#held.size <= envelopes && this.#heldBytes <= bytes
   }
 
   holds(id: Uint8Array): boolean {
     return this.#held.has(toBase64url(id))
   }
 
-  get unsaid(): number {
-    return this.#unsaid.size
+  get unsentAcks(): number {
+    return this.#unsentAcks.size
   }
 
   /**
@@ -49,43 +49,43 @@ export class EnvelopeStates {
   put(id: Uint8Array, bytes: number): 'fresh' | 'known' | 'full' {
     const key = toBase64url(id)
     if (this.#held.has(key)) return 'known'
-    const taken = this.#taken.get(key)
-    if (taken !== undefined) {
-      this.#unsaid.set(key, taken)
+    const acked = this.#acked.get(key)
+    if (acked !== undefined) {
+      this.#unsentAcks.set(key, acked)
       return 'known'
     }
-    const { letters, bytes: windowBytes } = this.#window
+    const { envelopes, bytes: windowBytes } = this.#window
     // An envelope that is larger than the limit is accepted alone. The mailbox does the same.
     const alone = this.#held.size === 0
-    const tooMany = this.#held.size >= letters * MAILBOX_HELD_WINDOWS
+    const tooMany = this.#held.size >= envelopes * MAILBOX_HELD_WINDOWS
     if (!alone && (tooMany || this.#heldBytes + bytes > windowBytes * MAILBOX_HELD_WINDOWS)) return 'full'
     this.#held.set(key, bytes)
     this.#heldBytes += bytes
     return 'fresh'
   }
 
-  take(id: Uint8Array): void {
+  ack(id: Uint8Array): void {
     const key = toBase64url(id)
     this.#heldBytes -= this.#held.get(key) ?? 0
     this.#held.delete(key)
     const own = id.slice()
-    this.#taken.delete(key) // Moves the id to the end.
-    this.#taken.set(key, own)
-    this.#unsaid.set(key, own)
-    if (this.#taken.size <= MAILBOX_TAKEN_REMEMBERED) return
-    const [oldest] = this.#taken.keys() as MapIterator<string> & [string]
-    this.#taken.delete(oldest)
-    this.#unsaid.delete(oldest)
+    this.#acked.delete(key) // Moves the id to the end.
+    this.#acked.set(key, own)
+    this.#unsentAcks.set(key, own)
+    if (this.#acked.size <= MAILBOX_ACKED_IDS_KEPT) return
+    const [oldest] = this.#acked.keys() as MapIterator<string> & [string]
+    this.#acked.delete(oldest)
+    this.#unsentAcks.delete(oldest)
   }
 
   /** Returns the next ids to acknowledge, as many as fit into a frame. */
-  say(): Uint8Array[] {
-    const said: Uint8Array[] = []
-    for (const [key, id] of this.#unsaid) {
-      if (said.length === MAILBOX_TOOK_MAX) break
-      said.push(id)
-      this.#unsaid.delete(key)
+  takeUnsentAcks(): Uint8Array[] {
+    const acks: Uint8Array[] = []
+    for (const [key, id] of this.#unsentAcks) {
+      if (acks.length === MAILBOX_ACK_IDS_MAX) break
+      acks.push(id)
+      this.#unsentAcks.delete(key)
     }
-    return said
+    return acks
   }
 }

@@ -4,7 +4,7 @@
 // Invariants
 // 1. An envelope is not handed over again while it is held or remembered as acknowledged.
 // 2. Nothing is sent on a socket before its `ready`. An envelope is acknowledged only after the
-//    host has sent `took`.
+//    host has sent `ack`.
 // 3. The held envelopes are limited. Envelopes above the limit are dropped, and come again because
 //    the machine reconnects.
 //
@@ -20,12 +20,12 @@ import { WIRE_VERSION } from '../../core/wire/frame-registry.ts'
 import type { Frame } from '../../core/wire/frames.ts'
 import { encodeMail, type HelloFrame, type MailFrame, tryDecodeMail } from '../frames.ts'
 import {
+  MAILBOX_ACK_IDS_MAX,
   MAILBOX_MESSAGE_BYTES_MAX,
-  MAILBOX_TOOK_MAX,
   MAILBOX_WINDOW_BYTES,
-  MAILBOX_WINDOW_BYTES_MOST,
-  MAILBOX_WINDOW_LETTERS,
-  MAILBOX_WINDOW_LETTERS_MOST,
+  MAILBOX_WINDOW_BYTES_MAX,
+  MAILBOX_WINDOW_ENVELOPES,
+  MAILBOX_WINDOW_ENVELOPES_MAX,
 } from '../mailbox/limits.ts'
 import { EnvelopeStates } from './envelope-state.ts'
 import type {
@@ -37,14 +37,14 @@ import type {
   ReceivedEnvelope,
 } from './types.ts'
 
-const DEFAULT_WINDOW: MailboxWindow = { letters: MAILBOX_WINDOW_LETTERS, bytes: MAILBOX_WINDOW_BYTES }
+const DEFAULT_WINDOW: MailboxWindow = { envelopes: MAILBOX_WINDOW_ENVELOPES, bytes: MAILBOX_WINDOW_BYTES }
 
 export class MailboxClientMachine implements Machine<MailboxClientInput, MailboxClientEffect> {
   readonly #window: MailboxWindow
-  readonly #shelf: EnvelopeStates
+  readonly #states: EnvelopeStates
   readonly #socket: ReconnectingSocket
   /** New envelopes in the current message. */
-  #letters: ReceivedEnvelope[] = []
+  #envelopes: ReceivedEnvelope[] = []
   /** True if an envelope was dropped because there was no room. It does not come again on this socket. */
   #missed = false
   #effects: MailboxClientEffect[] = []
@@ -52,9 +52,9 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
   constructor({ random, window = DEFAULT_WINDOW }: MailboxClientConfig) {
     checkWindow(window)
     this.#window = window
-    this.#shelf = new EnvelopeStates(window)
+    this.#states = new EnvelopeStates(window)
     this.#socket = new ReconnectingSocket(random, Number.POSITIVE_INFINITY, {
-      do: (effect) => this.#do(effect),
+      do: (effect) => this.#emit(effect),
       connect: (socket, pass) => this.#connect(socket, pass),
       wantPass: () => this.#send(encode({ kind: 'passWanted' })),
       interrupted: () => {},
@@ -68,16 +68,16 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
 
   /** Number of envelopes that were handed over but not acknowledged. */
   get held(): number {
-    return this.#shelf.heldLetters
+    return this.#states.heldEnvelopes
   }
 
   get heldBytes(): number {
-    return this.#shelf.heldBytes
+    return this.#states.heldBytes
   }
 
   /** Returns true if the envelope was handed over but not acknowledged. */
-  holds(letter: Uint8Array): boolean {
-    return this.#shelf.holds(letter)
+  holds(envelopeId: Uint8Array): boolean {
+    return this.#states.holds(envelopeId)
   }
 
   get wakeAtMs(): number | undefined {
@@ -95,10 +95,10 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
     switch (input.kind) {
       case 'socketMessage':
         return this.#message(input.socket, input.bytes, nowMs)
-      case 'took':
+      case 'ack':
         for (const id of input.ids) {
-          this.#shelf.take(id)
-          if (this.#shelf.unsaid >= MAILBOX_TOOK_MAX) this.#flush()
+          this.#states.ack(id)
+          if (this.#states.unsentAcks >= MAILBOX_ACK_IDS_MAX) this.#flush()
         }
         return
       case 'endOfTurn':
@@ -119,11 +119,11 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
     this.#missed = false
     const cursor = new Uint8Array() // The mailbox sends everything again, and known envelopes are dropped.
     const hello: HelloFrame = { kind: 'hello', version: WIRE_VERSION, ...this.#window, cursor }
-    this.#do({ kind: 'openSocket', socket, hello, pass })
+    this.#emit({ kind: 'openSocket', socket, hello, pass })
   }
 
   #ended(reason: MailboxClientEnd): void {
-    this.#do({ kind: 'ended', reason })
+    this.#emit({ kind: 'ended', reason })
   }
 
   // ---- from the mailbox ---------------------------------------------------------------------------------------
@@ -138,13 +138,13 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
       if (!(error instanceof WireError)) throw error
       return this.#drop('malformed')
     }
-    this.#letters = []
+    this.#envelopes = []
     for (const each of frames) {
       const frame = tryDecodeMail(each) ?? tryDecode(each)
       if (frame === undefined) this.#drop('malformed')
       else this.#frame(frame, nowMs)
     }
-    if (this.#letters.length > 0) this.#do({ kind: 'letters', letters: this.#letters })
+    if (this.#envelopes.length > 0) this.#emit({ kind: 'envelopes', envelopes: this.#envelopes })
     this.#flush() // Repeats acknowledgements that were lost.
   }
 
@@ -152,25 +152,25 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
     if (frame.kind === 'refusal') return // The close code that follows repeats fatal refusals.
     if (frame.kind === 'ready' && this.state === 'connecting') {
       this.#socket.joined(frame.keepAliveMs, nowMs)
-      this.#do({ kind: 'ready', stored: frame.stored, oneTimeLeft: frame.oneTimeLeft })
+      this.#emit({ kind: 'ready', stored: frame.stored, oneTimeLeft: frame.oneTimeLeft })
       return
     }
     if (this.state !== 'joined') return this.#drop('unexpected')
     switch (frame.kind) {
-      case 'letter':
-        return this.#letter(frame)
+      case 'envelope':
+        return this.#receiveEnvelope(frame)
       case 'prekeysLeft':
-        return this.#do({ kind: 'prekeysLeft', left: frame.left })
+        return this.#emit({ kind: 'prekeysLeft', left: frame.left })
       case 'pass':
-        return this.#do({ kind: 'passRenewed', pass: frame.pass })
+        return this.#emit({ kind: 'passRenewed', pass: frame.pass })
       default:
         return this.#drop('unexpected')
     }
   }
 
-  #letter({ id, priority, hour, envelope }: ReceivedEnvelope): void {
-    const place = this.#shelf.put(id, envelope.length)
-    if (place === 'fresh') this.#letters.push({ id, priority, hour, envelope })
+  #receiveEnvelope({ id, priority, hour, envelope }: ReceivedEnvelope): void {
+    const place = this.#states.put(id, envelope.length)
+    if (place === 'fresh') this.#envelopes.push({ id, priority, hour, envelope })
     else if (place === 'known') this.#drop('duplicate')
     else {
       this.#missed = true
@@ -181,32 +181,34 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
   // ---- to the mailbox -----------------------------------------------------------------------------------------
 
   #flush(): void {
-    while (this.#socket.socket !== undefined && this.#shelf.unsaid > 0)
-      this.#send(encodeMail({ kind: 'took', ids: this.#shelf.say() }))
+    while (this.#socket.socket !== undefined && this.#states.unsentAcks > 0)
+      this.#send(encodeMail({ kind: 'ack', ids: this.#states.takeUnsentAcks() }))
   }
 
   /** A mailbox sends each envelope once on a socket. So dropped envelopes come again only on a new one. */
   #reconnectIfMissed(nowMs: number): void {
-    if (this.#missed && this.#shelf.hasRoom && this.state === 'joined') this.#socket.renew(nowMs)
+    if (this.#missed && this.#states.hasRoom && this.state === 'joined') this.#socket.renew(nowMs)
   }
 
   #send(message: Uint8Array): void {
     const { socket } = this.#socket
-    if (socket !== undefined) this.#do({ kind: 'sendMessage', socket, message })
+    if (socket !== undefined) this.#emit({ kind: 'sendMessage', socket, message })
   }
 
   #drop(reason: DropReason): void {
-    this.#do({ kind: 'drop', reason })
+    this.#emit({ kind: 'drop', reason })
   }
 
-  #do(effect: MailboxClientEffect): void {
+  #emit(effect: MailboxClientEffect): void {
     this.#effects.push(effect)
   }
 }
 
-function checkWindow({ letters, bytes }: MailboxWindow): void {
-  if (!Number.isInteger(letters) || letters < 1 || letters > MAILBOX_WINDOW_LETTERS_MOST)
-    throw new RangeError(`a window is of 1 to ${MAILBOX_WINDOW_LETTERS_MOST} letters, not ${letters}`)
-  if (!Number.isInteger(bytes) || bytes < 1 || bytes > MAILBOX_WINDOW_BYTES_MOST)
-    throw new RangeError(`a window is of 1 to ${MAILBOX_WINDOW_BYTES_MOST} bytes, not ${bytes}`)
+function checkWindow({ envelopes, bytes }: MailboxWindow): void {
+  if (!Number.isInteger(envelopes) || envelopes < 1 || envelopes > MAILBOX_WINDOW_ENVELOPES_MAX)
+    throw new RangeError(
+      `the window must be 1 to ${MAILBOX_WINDOW_ENVELOPES_MAX} envelopes, not ${envelopes}`,
+    )
+  if (!Number.isInteger(bytes) || bytes < 1 || bytes > MAILBOX_WINDOW_BYTES_MAX)
+    throw new RangeError(`the window must be 1 to ${MAILBOX_WINDOW_BYTES_MAX} bytes, not ${bytes}`)
 }

@@ -12,12 +12,12 @@ import type { HelloFrame } from '../frames.ts'
 
 export interface MailboxClientConfig {
   readonly random: Random
-  /** The limit for envelopes in flight. Default: `MAILBOX_WINDOW_LETTERS` and `MAILBOX_WINDOW_BYTES`. */
+  /** The limit for envelopes in flight. Default: `MAILBOX_WINDOW_ENVELOPES` and `MAILBOX_WINDOW_BYTES`. */
   readonly window?: MailboxWindow | undefined
 }
 
 export interface MailboxWindow {
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
 }
 
@@ -25,7 +25,7 @@ export type MailboxClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
   /** The host has stored these envelopes, so the mailbox can delete them. Ids from other sources are allowed. */
-  | { readonly kind: 'took'; readonly ids: readonly Uint8Array[] }
+  | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
   /** The host has no more inputs in this turn. The acknowledgements of the turn are sent in one frame. */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }
@@ -44,8 +44,8 @@ export type MailboxClientEffect =
   | { readonly kind: 'passRenewed'; readonly pass: string }
   /** Connected, for the first time or again. With the number of stored envelopes and of one-time prekeys left. */
   | { readonly kind: 'ready'; readonly stored: number; readonly oneTimeLeft: number }
-  /** New envelopes of one WebSocket message. Acknowledge them with `took`, at any time and in any order. */
-  | { readonly kind: 'letters'; readonly letters: readonly ReceivedEnvelope[] }
+  /** New envelopes of one WebSocket message. Acknowledge them with `ack`, at any time and in any order. */
+  | { readonly kind: 'envelopes'; readonly envelopes: readonly ReceivedEnvelope[] }
   /** Few one-time prekeys are left. */
   | { readonly kind: 'prekeysLeft'; readonly left: number }
   | { readonly kind: 'drop'; readonly reason: DropReason }
@@ -54,7 +54,7 @@ export type MailboxClientEffect =
 
 /** Its byte arrays are views of the message that it came in. */
 export interface ReceivedEnvelope {
-  /** The id that the mailbox gave it. Use it only for `took`. The decrypted contents identify the message and its sender. */
+  /** The id that the mailbox gave it. Use it only for `ack`. The decrypted contents identify the message and its sender. */
   readonly id: Uint8Array
   readonly priority: Priority
   /** When it was stored in the mailbox, in hours since 1970. */

@@ -8,7 +8,7 @@ import * as limits from './limits.ts'
 import type { SenderKind } from './types.ts'
 
 export interface MailboxRates {
-  readonly letters: Rate
+  readonly envelopes: Rate
   readonly bytes: Rate
 }
 
@@ -19,7 +19,7 @@ export interface SocketRates {
 }
 
 export interface MailboxConfig {
-  readonly lettersMax: number
+  readonly envelopesMax: number
   readonly bytesMax: number
   readonly rates: Readonly<Record<SenderKind, MailboxRates>>
   readonly socket: SocketRates
@@ -82,11 +82,11 @@ export function mailboxConfig(given: MailboxSettings): MailboxConfig {
     burst: perSecond * (burst / otherwise),
   })
   return {
-    lettersMax: settings.MAILBOX_LETTERS_MAX,
+    envelopesMax: settings.MAILBOX_LETTERS_MAX,
     bytesMax: settings.MAILBOX_BYTES_MAX,
     rates: {
       contact: {
-        letters: rate(
+        envelopes: rate(
           settings.MAILBOX_CONTACTS_PER_SECOND,
           limits.MAILBOX_CONTACTS_BURST,
           limits.MAILBOX_CONTACTS_PER_SECOND,
@@ -98,7 +98,7 @@ export function mailboxConfig(given: MailboxSettings): MailboxConfig {
         ),
       },
       stranger: {
-        letters: rate(
+        envelopes: rate(
           settings.MAILBOX_STRANGERS_PER_SECOND,
           limits.MAILBOX_STRANGERS_BURST,
           limits.MAILBOX_STRANGERS_PER_SECOND,

@@ -71,7 +71,7 @@ export function unpackCaller(record: Uint8Array): CallerRecord | undefined {
   }
 }
 
-const PATIENCE: Rate = { perSecond: REFUSALS_PER_SECOND, burst: MAILBOX_REFUSALS_BURST }
+const REFUSAL_RATE: Rate = { perSecond: REFUSALS_PER_SECOND, burst: MAILBOX_REFUSALS_BURST }
 
 export function priceOf(frames: readonly Uint8Array[]): number {
   const passes = frames.filter(([type]) => type === FRAME.passWanted).length
@@ -100,9 +100,9 @@ export function pay(
     caller.bytesPaidUntilMs = room.paidUntilMs
     return { ok: true }
   }
-  const patience = take(caller.refusalsPaidUntilMs, PATIENCE, frames, nowMs)
-  if (!patience.ok) return 'flooding'
-  caller.refusalsPaidUntilMs = patience.paidUntilMs
+  const refusalBudget = take(caller.refusalsPaidUntilMs, REFUSAL_RATE, frames, nowMs)
+  if (!refusalBudget.ok) return 'flooding'
+  caller.refusalsPaidUntilMs = refusalBudget.paidUntilMs
   return { ok: false, retryAfterMs: Math.max(...[tokens, room].map((t) => (t.ok ? 0 : t.retryAfterMs))) }
 }
 
@@ -110,7 +110,7 @@ export function pay(
 export function payForInvalidFrame(caller: CallerRecord, nowMs: number): boolean {
   if (caller.isOwner) return true
   const cost = MAILBOX_REFUSALS_BURST / MAILBOX_INVALID_FRAMES_MAX
-  const patience = take(caller.refusalsPaidUntilMs, PATIENCE, cost, nowMs)
-  if (patience.ok) caller.refusalsPaidUntilMs = patience.paidUntilMs
-  return patience.ok
+  const refusalBudget = take(caller.refusalsPaidUntilMs, REFUSAL_RATE, cost, nowMs)
+  if (refusalBudget.ok) caller.refusalsPaidUntilMs = refusalBudget.paidUntilMs
+  return refusalBudget.ok
 }

@@ -9,10 +9,10 @@ export type ByPriority = Readonly<Record<Priority, number>>
 type ByRefusal = Readonly<Record<MailRefusal, number>>
 
 /** Events of an envelope, in their order. `delivered`: pushed or read on a page, counted once until the object restarts. */
-const LETTER_EVENTS = ['accepted', 'delivered', 'acknowledged', 'expired'] as const
-export type LetterEvent = (typeof LETTER_EVENTS)[number]
+const ENVELOPE_EVENTS = ['accepted', 'delivered', 'acknowledged', 'expired'] as const
+export type EnvelopeEvent = (typeof ENVELOPE_EVENTS)[number]
 
-export type MailCounts = Readonly<Record<LetterEvent, ByPriority>> & {
+export type MailCounts = Readonly<Record<EnvelopeEvent, ByPriority>> & {
   /** Repeated puts of known envelopes. */
   readonly known: number
   readonly refused: ByRefusal
@@ -38,7 +38,7 @@ export const NO_MAIL_COUNTS: MailCounts = noCounts()
 export function addTally(a: MailCounts, b: MailCounts): MailCounts {
   const sum = noCounts()
   for (const each of [a, b]) {
-    for (const event of LETTER_EVENTS)
+    for (const event of ENVELOPE_EVENTS)
       for (const priority of PRIORITIES) sum[event][priority] += each[event][priority]
     for (const reason in MAIL_REFUSAL)
       sum.refused[reason as MailRefusal] += each.refused[reason as MailRefusal]
@@ -71,13 +71,13 @@ export class MailCounters {
   }
 
   /** Returns the counts after an event of these envelopes, without changing anything. */
-  after(event: LetterEvent, letters: readonly Counted[]): MailCounts {
+  after(event: EnvelopeEvent, envelopes: readonly Counted[]): MailCounts {
     const counts = copyOf(this.#counts)
-    for (const { priority } of letters) counts[event][priority]++
+    for (const { priority } of envelopes) counts[event][priority]++
     return counts
   }
 
-  note(event: LetterEvent, priority: Priority): void {
+  note(event: EnvelopeEvent, priority: Priority): void {
     this.#counts[event][priority]++
     this.#events++
   }

@@ -2,7 +2,7 @@
 // of `seq`. The envelopes are in the store. The metadata of 10,000 envelopes takes 2 MB.
 
 import type { Priority } from '../../core/priority-queue.ts'
-import { LETTER_ID_BYTES } from '../frames.ts'
+import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import { Usage } from './quota.ts'
 import type { EnvelopeHead } from './types.ts'
 
@@ -36,7 +36,7 @@ export class EnvelopeIndex {
   }
 
   get(id: Uint8Array): EnvelopeHead | undefined {
-    return id.length === LETTER_ID_BYTES ? this.#byId.get(keyOf(id)) : undefined
+    return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(keyOf(id)) : undefined
   }
 
   /** Finds an envelope by its `keyOf`. */

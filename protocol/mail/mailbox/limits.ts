@@ -62,14 +62,14 @@ export const MAILBOX_SHARED_MAX = 64
  * the others again: 15 of the smallest size are 60 KB. This takes 5 to 7 % more CPU time than one row for each envelope. With 64 in a row
  * it took 28 % more.
  */
-export const MAILBOX_LOT_LETTERS_MAX = 16
+export const MAILBOX_BATCH_ENVELOPES_MAX = 16
 /** Bytes of envelopes in one row. This is the size of the largest envelope, so reading a row never costs more than that. */
-export const MAILBOX_LOT_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX
+export const MAILBOX_BATCH_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX
 
 /** A sender waits this long after `over-quota`. The owner may make room at any time. */
 export const MAILBOX_FULL_RETRY_MS = 60_000
 /** The pause after the store failed. Another attempt at once would probably fail too. */
-export const MAILBOX_STORE_REST_MS = 5_000
+export const MAILBOX_STORE_RETRY_MS = 5_000
 
 /** A registry caches its totals for this long, because dashboards ask every few seconds. */
 export const REGISTRY_SUM_MS = 5_000
@@ -82,10 +82,10 @@ export const REGISTRY_ASKS_MAX = 256
 export const REGISTRY_TRUST_MS = 3_600_000
 
 /** Envelopes and bytes in flight to an owner: pushed, but not acknowledged. First the defaults, then the most that an owner can ask for. */
-export const MAILBOX_WINDOW_LETTERS = 64
+export const MAILBOX_WINDOW_ENVELOPES = 64
 export const MAILBOX_WINDOW_BYTES = MIB
-export const MAILBOX_WINDOW_LETTERS_MOST = 1_024
-export const MAILBOX_WINDOW_BYTES_MOST = 4 * MIB
+export const MAILBOX_WINDOW_ENVELOPES_MAX = 1_024
+export const MAILBOX_WINDOW_BYTES_MAX = 4 * MIB
 /**
  * Windows of envelopes that a client holds before it acknowledges them. After a reconnect the
  * mailbox sends the envelopes in flight again, perhaps after more urgent ones. Above: dropped as
@@ -93,19 +93,19 @@ export const MAILBOX_WINDOW_BYTES_MOST = 4 * MIB
  */
 export const MAILBOX_HELD_WINDOWS = 2
 /**
- * Ids of acknowledged envelopes that a client remembers, about 500 KB. `took` has no answer, so each broken socket can lose a window of
+ * Ids of acknowledged envelopes that a client remembers, about 500 KB. `ack` has no answer, so each broken socket can lose a window of
  * acknowledgements. Above: the oldest id is forgotten. If its envelope comes again, the client hands it over again.
  */
-export const MAILBOX_TAKEN_REMEMBERED = 4_096
+export const MAILBOX_ACKED_IDS_KEPT = 4_096
 /** Envelopes and bytes on one page over HTTP. */
-export const MAILBOX_PAGE_LETTERS_MAX = 100
+export const MAILBOX_PAGE_ENVELOPES_MAX = 100
 export const MAILBOX_PAGE_BYTES_MAX = MIB
 /** Envelopes acknowledged in one request or frame. */
-export const MAILBOX_TOOK_MAX = 1_024
+export const MAILBOX_ACK_IDS_MAX = 1_024
 /**
  * Ids of deleted envelopes that a mailbox remembers, to recognize a repeated put. Above: the oldest is forgotten. Clients remember ids too.
  */
-export const MAILBOX_GONE_REMEMBERED = 4_096
+export const MAILBOX_DELETED_IDS_MAX = 4_096
 
 /** Access keys of an owner: the current one, and old ones during a rotation. */
 export const MAILBOX_ACCESS_KEYS_MAX = 4

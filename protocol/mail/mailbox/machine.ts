@@ -3,7 +3,7 @@
 // Invariants
 // 1. A put is answered ok only if its envelope is stored, or was stored before and has been
 //    acknowledged or has expired.
-// 2. An envelope is deleted when the owner acknowledges it (`took`) or when it expires, and for no
+// 2. An envelope is deleted when the owner acknowledges it (`ack`) or when it expires, and for no
 //    other reason.
 // 3. No stored envelope is skipped, even if the object restarts. Either the owner's reading
 //    position is past it, and it is in flight, or it will be pushed.
@@ -23,13 +23,21 @@ import { type ByPriority, MailCounters } from './counters.ts'
 import { decodeCursor, encodeCursor, Reading, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex, keyOf } from './envelope-index.ts'
 import {
-  MAILBOX_GONE_REMEMBERED,
+  MAILBOX_DELETED_IDS_MAX,
   MAILBOX_PAGE_BYTES_MAX,
-  MAILBOX_PAGE_LETTERS_MAX,
-  MAILBOX_STORE_REST_MS,
+  MAILBOX_PAGE_ENVELOPES_MAX,
+  MAILBOX_STORE_RETRY_MS,
 } from './limits.ts'
 import { Owner } from './owner-connection.ts'
-import { allowedTtlMs, endOf, faultOf, HOUR_MS, Intake, refused, type Sitting } from './put-validation.ts'
+import {
+  allowedTtlMs,
+  expiryOf,
+  faultOf,
+  HOUR_MS,
+  type PutTransaction,
+  PutValidator,
+  refused,
+} from './put-validation.ts'
 import type {
   EnvelopeHead,
   EnvelopeStore,
@@ -42,7 +50,7 @@ import type {
 } from './types.ts'
 
 export interface MailboxStats {
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
   readonly byPriority: ByPriority
   /** Undefined if the mailbox is empty. */
@@ -53,17 +61,17 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   readonly tally: MailCounters
   readonly #store: EnvelopeStore
   readonly #incarnation: number
-  readonly #intake: Intake
+  readonly #validator: PutValidator
   readonly #heads = new EnvelopeIndex()
-  readonly #gone = new DeletedEnvelopes()
+  readonly #deleted = new DeletedEnvelopes()
   /** Expired envelopes that are still in the store. */
   readonly #ended = new Map<string, EnvelopeHead>()
   readonly #delivered = new WeakSet<EnvelopeHead>()
-  readonly #seqAtBirth: number
+  readonly #seqAtStart: number
   #seq: number
   #owner: Owner | undefined
   /** Set after the store failed. Before this time no envelope is pushed, and no expired one is deleted. */
-  #restUntilMs: number | undefined
+  #retryAtMs: number | undefined
   #effects: MailboxEffect<Origin>[] = []
   /** True if the owner's reading position may have changed. Then it must be saved. */
   #moved = false
@@ -74,19 +82,19 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
       throw new RangeError(`an incarnation is a whole number below 2^48, not ${incarnation}`)
     this.#store = store
     this.#incarnation = incarnation
-    this.#intake = new Intake(config)
+    this.#validator = new PutValidator(config)
     let seq = 0
     for (const head of store.heads()) {
       this.#heads.add(head)
       seq = head.seq
     }
     this.#seq = seq
-    this.#seqAtBirth = seq
+    this.#seqAtStart = seq
     this.tally = new MailCounters(store.counts(), this.#heads)
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#restUntilMs !== undefined) return this.#restUntilMs
+    if (this.#retryAtMs !== undefined) return this.#retryAtMs
     let atMs = this.#heads.earliestEndMs
     for (const { expiresAtMs } of this.#ended.values()) atMs = Math.min(atMs, expiresAtMs)
     return atMs === Number.POSITIVE_INFINITY ? undefined : atMs
@@ -95,7 +103,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   receive(input: MailboxInput<Origin>, nowMs: number): readonly MailboxEffect<Origin>[] {
     this.#effects = []
     this.#moved = false
-    if (this.#restUntilMs !== undefined && this.#restUntilMs <= nowMs) this.#restUntilMs = undefined
+    if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) this.#retryAtMs = undefined
     this.#retire(nowMs)
     switch (input.kind) {
       case 'puts':
@@ -105,10 +113,10 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
         this.#meet(new Owner(input.window, this.#readingOf(input.cursor), this.#heads), nowMs)
         break
       case 'resumed':
-        this.#meet(Owner.awake(input.state, this.#heads, this.#seqAtBirth), nowMs)
+        this.#meet(Owner.awake(input.state, this.#heads, this.#seqAtStart), nowMs)
         break
-      case 'took':
-        this.#took(input.ids, nowMs)
+      case 'ack':
+        this.#ack(input.ids, nowMs)
         break
       case 'ownerGone':
         this.#owner = undefined
@@ -134,13 +142,13 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   stats(nowMs: number): MailboxStats {
     this.#retire(nowMs)
     const { total, of } = this.#heads.usage
-    const letters = (priority: Priority) => of[priority].letters
-    const [critical, high, normal, low] = PRIORITIES.map(letters) as [number, number, number, number]
+    const envelopes = (priority: Priority) => of[priority].envelopes
+    const [critical, high, normal, low] = PRIORITIES.map(envelopes) as [number, number, number, number]
     const oldest = PRIORITIES.map((each) => this.#heads.first(each, 0)?.hour ?? Number.POSITIVE_INFINITY)
     return {
       ...total,
       byPriority: { critical, high, normal, low },
-      oldestHour: total.letters === 0 ? undefined : Math.min(...oldest),
+      oldestHour: total.envelopes === 0 ? undefined : Math.min(...oldest),
     }
   }
 
@@ -152,38 +160,38 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
     if (cursor !== undefined && decodeCursor(cursor) === undefined) return undefined
     this.#retire(nowMs)
     const reading = this.#readingOf(cursor)
-    const most = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_LETTERS_MAX)
+    const most = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
     const read: EnvelopeHead[] = []
-    const letters: StoredEnvelope[] = []
+    const envelopes: StoredEnvelope[] = []
     let bytes = 0
     let head = this.#next(reading)
-    while (head !== undefined && letters.length < most) {
-      if (letters.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) break
+    while (head !== undefined && envelopes.length < most) {
+      if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) break
       const envelope = this.#store.envelope(head)
       if (envelope === undefined) this.#lose(head)
       else {
         read.push(head)
-        letters.push({ ...head, envelope })
+        envelopes.push({ ...head, envelope })
         bytes += head.bytes
         reading.read(head)
       }
       head = this.#next(reading)
     }
     for (const each of read) this.#noteDelivered(each)
-    return { letters, cursor: this.#cursorOf(reading), more: head !== undefined }
+    return { envelopes, cursor: this.#cursorOf(reading), more: head !== undefined }
   }
 
   // ---- storing ----------------------------------------------------------------------------------------------
 
   #puts(puts: readonly Put<Origin>[], nowMs: number): void {
-    const sitting = this.#intake.begin(this.#heads.usage)
+    const transaction = this.#validator.begin(this.#heads.usage)
     const fresh = new Map<string, StoredEnvelope>()
-    const outcomes = puts.map((put) => this.#decide(put, sitting, fresh, nowMs))
+    const outcomes = puts.map((put) => this.#decide(put, transaction, fresh, nowMs))
     const stored = this.#insert([...fresh.values()])
-    if (stored) this.#intake.end(sitting, nowMs)
+    if (stored) this.#validator.end(transaction, nowMs)
     for (const [at, { origin, id, priority }] of puts.entries()) {
       let outcome = outcomes[at] as PutOutcome
-      if (outcome.ok && !stored && fresh.has(keyOf(id))) outcome = refused('internal', MAILBOX_STORE_REST_MS)
+      if (outcome.ok && !stored && fresh.has(keyOf(id))) outcome = refused('internal', MAILBOX_STORE_RETRY_MS)
       if (!outcome.ok) this.tally.noteRefused(outcome.reason)
       else if (outcome.known) this.tally.noteKnown()
       else this.tally.note('accepted', priority)
@@ -193,17 +201,22 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   }
 
   /** Decides on one put. Adds its envelope to `fresh` if it must be stored. */
-  #decide(put: Put<Origin>, sitting: Sitting, fresh: Map<string, StoredEnvelope>, nowMs: number): PutOutcome {
+  #decide(
+    put: Put<Origin>,
+    transaction: PutTransaction,
+    fresh: Map<string, StoredEnvelope>,
+    nowMs: number,
+  ): PutOutcome {
     const fault = faultOf(put)
     if (fault !== undefined) return fault
     const key = keyOf(put.id)
     const known = (this.#heads.of(key) ?? this.#ended.get(key) ?? fresh.get(key))?.expiresAtMs
-    const expiresAtMs = known ?? this.#gone.endMs(key)
+    const expiresAtMs = known ?? this.#deleted.endMs(key)
     if (expiresAtMs !== undefined) return { ok: true, known: true, expiresAtMs }
-    const refusal = sitting.admit(put, nowMs)
+    const refusal = transaction.admit(put, nowMs)
     if (refusal !== undefined) return refusal
     const { sender, source, priority, envelope } = put
-    const letter: StoredEnvelope = {
+    const stored: StoredEnvelope = {
       seq: this.#seq + fresh.size + 1,
       id: put.id.slice(), // A view would keep the whole request in memory.
       priority,
@@ -211,23 +224,23 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
       source,
       bytes: envelope.length,
       hour: Math.floor(nowMs / HOUR_MS),
-      expiresAtMs: endOf(allowedTtlMs(put), nowMs),
+      expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
       envelope,
     }
-    fresh.set(key, letter)
-    return { ok: true, known: false, expiresAtMs: letter.expiresAtMs }
+    fresh.set(key, stored)
+    return { ok: true, known: false, expiresAtMs: stored.expiresAtMs }
   }
 
-  #insert(letters: readonly StoredEnvelope[]): boolean {
-    if (letters.length === 0) return true
+  #insert(envelopes: readonly StoredEnvelope[]): boolean {
+    if (envelopes.length === 0) return true
     try {
-      this.#store.insert(letters)
+      this.#store.insert(envelopes)
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', doing: 'insert', error })
       return false
     }
-    for (const { envelope: _, ...head } of letters) this.#heads.add(head)
-    this.#seq += letters.length
+    for (const { envelope: _, ...head } of envelopes) this.#heads.add(head)
+    this.#seq += envelopes.length
     return true
   }
 
@@ -237,8 +250,8 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   #readingOf(bytes: Uint8Array | undefined): Reading {
     const cursor = bytes && decodeCursor(bytes)
     if (cursor === undefined || cursor.incarnation !== this.#incarnation) return Reading.fromStart()
-    const isOfThisLife = PRIORITIES.every((priority) => cursor.reading.seq(priority) <= this.#seq)
-    return isOfThisLife ? cursor.reading : Reading.fromStart()
+    const isOfThisIncarnation = PRIORITIES.every((priority) => cursor.reading.seq(priority) <= this.#seq)
+    return isOfThisIncarnation ? cursor.reading : Reading.fromStart()
   }
 
   #cursorOf(reading: Reading): Uint8Array {
@@ -256,13 +269,13 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
     const owner = this.#owner
     if (owner === undefined) return
     for (let head = this.#next(owner.reading); head !== undefined; head = this.#next(owner.reading)) {
-      if (this.#restUntilMs !== undefined || !owner.hasRoomFor(head)) return
-      const letter = fresh?.get(keyOf(head.id)) ?? this.#read(head, nowMs)
-      if (letter === undefined) continue
+      if (this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) return
+      const stored = fresh?.get(keyOf(head.id)) ?? this.#read(head, nowMs)
+      if (stored === undefined) continue
       owner.pushed(head)
       this.#moved = true
       this.#noteDelivered(head)
-      this.#effects.push({ kind: 'push', letter, cursor: this.#cursorOf(owner.reading) })
+      this.#effects.push({ kind: 'push', stored, cursor: this.#cursorOf(owner.reading) })
     }
   }
 
@@ -279,7 +292,11 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
       return undefined
     }
     this.#lose(head)
-    this.#effects.push({ kind: 'storeFailed', doing: 'read', error: new Error('a stored letter is missing') })
+    this.#effects.push({
+      kind: 'storeFailed',
+      doing: 'read',
+      error: new Error('a stored envelope is missing'),
+    })
     return undefined
   }
 
@@ -295,7 +312,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
 
   // ---- deleting ---------------------------------------------------------------------------------------------
 
-  #took(ids: readonly Uint8Array[], nowMs: number): void {
+  #ack(ids: readonly Uint8Array[], nowMs: number): void {
     const taken = new Set<EnvelopeHead>()
     for (const id of ids) {
       const head = this.#heads.get(id)
@@ -303,7 +320,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
     }
     if (this.#remove([...taken], 'acknowledged', nowMs)) {
       for (const head of taken) this.#forget(head)
-      this.#effects.push({ kind: 'taken', letters: taken.size })
+      this.#effects.push({ kind: 'taken', envelopes: taken.size })
       return this.#push(nowMs)
     }
     // The envelopes are still stored, but the owner believes that they are deleted. They are pushed again after the pause.
@@ -320,7 +337,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   }
 
   #sweep(nowMs: number): void {
-    if (this.#restUntilMs !== undefined) return
+    if (this.#retryAtMs !== undefined) return
     if (this.#remove([...this.#ended.values()], 'expired', nowMs)) this.#ended.clear()
   }
 
@@ -339,7 +356,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   /** Removes an acknowledged or expired envelope from the index, and remembers its id. */
   #forget(head: EnvelopeHead): void {
     this.#lose(head)
-    this.#gone.add(head.id, head.expiresAtMs)
+    this.#deleted.add(head.id, head.expiresAtMs)
   }
 
   #lose(head: EnvelopeHead): void {
@@ -348,7 +365,7 @@ export class MailboxMachine<Origin> implements Machine<MailboxInput<Origin>, Mai
   }
 
   #storeFailed(doing: 'remove' | 'read', error: unknown, nowMs: number): void {
-    this.#restUntilMs = nowMs + MAILBOX_STORE_REST_MS
+    this.#retryAtMs = nowMs + MAILBOX_STORE_RETRY_MS
     this.#effects.push({ kind: 'storeFailed', doing, error })
   }
 }
@@ -360,7 +377,7 @@ export class DeletedEnvelopes {
   add(id: Uint8Array, expiresAtMs: number): void {
     this.#endsMs.set(keyOf(id), expiresAtMs)
     for (const oldest of this.#endsMs.keys()) {
-      if (this.#endsMs.size <= MAILBOX_GONE_REMEMBERED) break
+      if (this.#endsMs.size <= MAILBOX_DELETED_IDS_MAX) break
       this.#endsMs.delete(oldest)
     }
   }

@@ -6,25 +6,25 @@ import { Reader, Writer } from '../../core/wire/bytes.ts'
 import { READING_BYTES, Reading } from './cursor.ts'
 import {
   MAILBOX_WINDOW_BYTES,
-  MAILBOX_WINDOW_BYTES_MOST,
-  MAILBOX_WINDOW_LETTERS,
-  MAILBOX_WINDOW_LETTERS_MOST,
+  MAILBOX_WINDOW_BYTES_MAX,
+  MAILBOX_WINDOW_ENVELOPES,
+  MAILBOX_WINDOW_ENVELOPES_MAX,
 } from './limits.ts'
 import type { EnvelopeHead, Window } from './types.ts'
 
 const STATE_BYTES = 8 + READING_BYTES
-const DEFAULT_WINDOW: Window = { letters: MAILBOX_WINDOW_LETTERS, bytes: MAILBOX_WINDOW_BYTES }
+const DEFAULT_WINDOW: Window = { envelopes: MAILBOX_WINDOW_ENVELOPES, bytes: MAILBOX_WINDOW_BYTES }
 
 export class Owner {
   readonly reading: Reading
   readonly #window: Window
-  #letters = 0
+  #envelopes = 0
   #bytes = 0
 
   constructor(window: Window, reading: Reading, stored: Iterable<EnvelopeHead>) {
     this.#window = {
-      letters: Math.min(window.letters, MAILBOX_WINDOW_LETTERS_MOST),
-      bytes: Math.min(window.bytes, MAILBOX_WINDOW_BYTES_MOST),
+      envelopes: Math.min(window.envelopes, MAILBOX_WINDOW_ENVELOPES_MAX),
+      bytes: Math.min(window.bytes, MAILBOX_WINDOW_BYTES_MAX),
     }
     this.reading = reading
     this.#count(stored)
@@ -37,7 +37,7 @@ export class Owner {
   static awake(state: Uint8Array, stored: Iterable<EnvelopeHead>, seqAtBirth: number): Owner {
     if (state.length !== STATE_BYTES) return new Owner(DEFAULT_WINDOW, Reading.fromStart(), stored)
     const reader = new Reader(state)
-    const window = { letters: reader.u32(), bytes: reader.u32() }
+    const window = { envelopes: reader.u32(), bytes: reader.u32() }
     const reading = Reading.from(reader) ?? Reading.fromStart()
     for (const priority of PRIORITIES) reading.stepBack(priority, seqAtBirth)
     return new Owner(window, reading, stored)
@@ -45,7 +45,7 @@ export class Owner {
 
   /** Returns the state that `awake` restores. */
   state(): Uint8Array {
-    const to = new Writer(STATE_BYTES).u32(this.#window.letters).u32(this.#window.bytes)
+    const to = new Writer(STATE_BYTES).u32(this.#window.envelopes).u32(this.#window.bytes)
     this.reading.write(to)
     return to.done()
   }
@@ -54,20 +54,20 @@ export class Owner {
    * Returns true if the envelope fits into the window. If it is larger than the window, it must wait until no other envelope is in flight.
    */
   hasRoomFor({ bytes }: EnvelopeHead): boolean {
-    if (this.#letters >= this.#window.letters) return false
-    return this.#letters === 0 || this.#bytes + bytes <= this.#window.bytes
+    if (this.#envelopes >= this.#window.envelopes) return false
+    return this.#envelopes === 0 || this.#bytes + bytes <= this.#window.bytes
   }
 
   pushed(head: EnvelopeHead): void {
     this.reading.read(head)
-    this.#letters++
+    this.#envelopes++
     this.#bytes += head.bytes
   }
 
   /** Removes a deleted envelope from those in flight. */
   forget(head: EnvelopeHead): void {
     if (!this.reading.has(head)) return
-    this.#letters--
+    this.#envelopes--
     this.#bytes -= head.bytes
   }
 
@@ -80,11 +80,11 @@ export class Owner {
   }
 
   #count(stored: Iterable<EnvelopeHead>): void {
-    this.#letters = 0
+    this.#envelopes = 0
     this.#bytes = 0
     for (const head of stored) {
       if (!this.reading.has(head)) continue
-      this.#letters++
+      this.#envelopes++
       this.#bytes += head.bytes
     }
   }

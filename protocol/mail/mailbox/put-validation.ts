@@ -3,12 +3,12 @@
 
 import { FULL, take } from '../../core/rate-limit/token-bucket.ts'
 import type { MailRefusal } from '../frame-types.ts'
-import { LETTER_ID_BYTES } from '../frames.ts'
+import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,
   MAIL_ENVELOPE_CLASSES,
-  MAIL_TTL_LEAST_MS,
-  MAIL_TTL_MOST_MS,
+  MAIL_TTL_MAX_MS,
+  MAIL_TTL_MIN_MS,
 } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
 import {
@@ -33,15 +33,15 @@ export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
 export function faultOf({ id, envelope }: Pick<Put<unknown>, 'id' | 'envelope'>): Refused | undefined {
   if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return refused('too-large')
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
-  return id.length === LETTER_ID_BYTES && sizes.includes(envelope.length) ? undefined : refused('malformed')
+  return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length) ? undefined : refused('malformed')
 }
 
 /**
  * Returns when an envelope that arrives now will expire. A lifetime of a day or more is rounded up to the hour. An exact time would reveal
  * when the envelope arrived.
  */
-export function endOf(ttlMs: number, nowMs: number): number {
-  const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_LEAST_MS), MAIL_TTL_MOST_MS)
+export function expiryOf(ttlMs: number, nowMs: number): number {
+  const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
   const endMs = nowMs + inBounds
   return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
@@ -56,11 +56,11 @@ type Payer = SenderKind | number
 
 /** Token buckets of one kind of sender, or of one source (token-bucket.ts). */
 interface Paid {
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
 }
 
-export class Intake {
+export class PutValidator {
   readonly #config: MailboxConfig
   #paid = new Map<Payer, Paid>()
 
@@ -69,19 +69,19 @@ export class Intake {
   }
 
   /** Begins a decision on puts that arrived together. `usage` is the space that is used already. */
-  begin(usage: Usage): Sitting {
-    return new Sitting(this.#config, usage.copy(), new Map(this.#paid))
+  begin(usage: Usage): PutTransaction {
+    return new PutTransaction(this.#config, usage.copy(), new Map(this.#paid))
   }
 
   /** Charges the accepted puts. Call this after they were stored. */
-  end(sitting: Sitting, nowMs: number): void {
-    this.#paid = sitting.paid
-    for (const [payer, { letters, bytes }] of this.#paid)
-      if (Math.max(letters, bytes) <= nowMs) this.#paid.delete(payer)
+  end(transaction: PutTransaction, nowMs: number): void {
+    this.#paid = transaction.paid
+    for (const [payer, { envelopes, bytes }] of this.#paid)
+      if (Math.max(envelopes, bytes) <= nowMs) this.#paid.delete(payer)
   }
 }
 
-export class Sitting {
+export class PutTransaction {
   readonly #config: MailboxConfig
   readonly #usage: Usage
   readonly paid: Map<Payer, Paid>
@@ -95,26 +95,26 @@ export class Sitting {
   /** Returns undefined if the put is accepted. Space is checked first, so a full mailbox does not use up the rate limit. */
   admit({ sender, source, priority, envelope }: Put<unknown>, nowMs: number): Refused | undefined {
     const measured = { sender, source, priority, bytes: envelope.length }
-    const most = { letters: this.#config.lettersMax, bytes: this.#config.bytesMax }
+    const most = { envelopes: this.#config.envelopesMax, bytes: this.#config.bytesMax }
     if (!this.#usage.hasRoomFor(measured, most)) return refused('over-quota', MAILBOX_FULL_RETRY_MS)
-    const tooFast = this.#pay(sender, source, envelope.length, nowMs)
+    const tooFast = this.#charge(sender, source, envelope.length, nowMs)
     if (tooFast === undefined) this.#usage.add(measured)
     return tooFast
   }
 
-  #pay(sender: SenderKind, source: number | undefined, bytes: number, nowMs: number): Refused | undefined {
+  #charge(sender: SenderKind, source: number | undefined, bytes: number, nowMs: number): Refused | undefined {
     const rates = this.#config.rates[sender]
     const charged = new Map<Payer, Paid>()
     for (const payer of source === undefined ? [sender] : [source, sender]) {
-      const paid = this.paid.get(payer) ?? { letters: FULL, bytes: FULL }
+      const paid = this.paid.get(payer) ?? { envelopes: FULL, bytes: FULL }
       const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
-      const byLetters = take(paid.letters, rates.letters, 1 / share, nowMs)
+      const byCount = take(paid.envelopes, rates.envelopes, 1 / share, nowMs)
       const byBytes = take(paid.bytes, rates.bytes, bytes / share, nowMs)
-      if (!byLetters.ok || !byBytes.ok) {
-        const waits = [byLetters, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
+      if (!byCount.ok || !byBytes.ok) {
+        const waits = [byCount, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
         return refused('rate-limited', Math.max(...waits))
       }
-      charged.set(payer, { letters: byLetters.paidUntilMs, bytes: byBytes.paidUntilMs })
+      charged.set(payer, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
     }
     for (const [payer, paid] of charged) this.paid.set(payer, paid)
     return undefined

@@ -12,17 +12,17 @@ import {
 import type { EnvelopeHead } from './types.ts'
 
 interface Amount {
-  letters: number
+  envelopes: number
   bytes: number
 }
 
 export type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
 
 const nothing = (): Record<Priority, Amount> => ({
-  critical: { letters: 0, bytes: 0 },
-  high: { letters: 0, bytes: 0 },
-  normal: { letters: 0, bytes: 0 },
-  low: { letters: 0, bytes: 0 },
+  critical: { envelopes: 0, bytes: 0 },
+  high: { envelopes: 0, bytes: 0 },
+  normal: { envelopes: 0, bytes: 0 },
+  low: { envelopes: 0, bytes: 0 },
 })
 
 /** Envelopes of strangers count as `low`, whatever their priority. So a flood cannot fill the space for urgent messages. */
@@ -38,18 +38,18 @@ function groupsOf({ sender, source, bytes }: Measured): Group[] {
 }
 
 export class Usage {
-  readonly total: Amount = { letters: 0, bytes: 0 }
-  readonly strangers: Amount = { letters: 0, bytes: 0 }
+  readonly total: Amount = { envelopes: 0, bytes: 0 }
+  readonly strangers: Amount = { envelopes: 0, bytes: 0 }
   readonly of = nothing()
   readonly #counted = nothing()
   #groups = new Map<Group, Readonly<Amount>>()
 
-  add(letter: Measured): void {
-    this.#change(letter, 1)
+  add(envelope: Measured): void {
+    this.#change(envelope, 1)
   }
 
-  remove(letter: Measured): void {
-    this.#change(letter, -1)
+  remove(envelope: Measured): void {
+    this.#change(envelope, -1)
   }
 
   copy(): Usage {
@@ -68,11 +68,11 @@ export class Usage {
    * Returns true if all limits still hold with the envelope. It counts towards the share of its own priority and of each more urgent one.
    * An envelope of a stranger also counts towards the share of strangers.
    */
-  hasRoomFor(letter: Measured, most: Readonly<Amount>): boolean {
+  hasRoomFor(envelope: Measured, most: Readonly<Amount>): boolean {
     const fits = (used: Readonly<Amount>, share: number) =>
-      used.letters + 1 <= most.letters * share && used.bytes + letter.bytes <= most.bytes * share
-    if (letter.sender === 'stranger' && !fits(this.strangers, MAILBOX_STRANGERS_SHARE)) return false
-    for (const group of groupsOf(letter)) {
+      used.envelopes + 1 <= most.envelopes * share && used.bytes + envelope.bytes <= most.bytes * share
+    if (envelope.sender === 'stranger' && !fits(this.strangers, MAILBOX_STRANGERS_SHARE)) return false
+    for (const group of groupsOf(envelope)) {
       const used = this.#groups.get(group)
       const part = group === 'large' ? MAILBOX_LARGE_SHARE : MAILBOX_SOURCE_SHARE
       // The first envelope of a group fits even in the smallest mailbox.
@@ -81,24 +81,24 @@ export class Usage {
     const fromHere = { ...this.total }
     for (const each of PRIORITIES) {
       if (!fits(fromHere, MAILBOX_SHARES[each])) return false
-      if (each === countedAs(letter)) break
-      fromHere.letters -= this.#counted[each].letters
+      if (each === countedAs(envelope)) break
+      fromHere.envelopes -= this.#counted[each].envelopes
       fromHere.bytes -= this.#counted[each].bytes
     }
     return true
   }
 
-  #change(letter: Measured, by: 1 | -1): void {
-    for (const group of groupsOf(letter)) {
-      const { letters = 0, bytes = 0 } = this.#groups.get(group) ?? {}
-      if (letters + by === 0) this.#groups.delete(group)
-      else this.#groups.set(group, { letters: letters + by, bytes: bytes + by * letter.bytes })
+  #change(envelope: Measured, by: 1 | -1): void {
+    for (const group of groupsOf(envelope)) {
+      const { envelopes = 0, bytes = 0 } = this.#groups.get(group) ?? {}
+      if (envelopes + by === 0) this.#groups.delete(group)
+      else this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * envelope.bytes })
     }
-    const amounts = [this.total, this.of[letter.priority], this.#counted[countedAs(letter)]]
-    if (letter.sender === 'stranger') amounts.push(this.strangers)
+    const amounts = [this.total, this.of[envelope.priority], this.#counted[countedAs(envelope)]]
+    if (envelope.sender === 'stranger') amounts.push(this.strangers)
     for (const amount of amounts) {
-      amount.letters += by
-      amount.bytes += by * letter.bytes
+      amount.envelopes += by
+      amount.bytes += by * envelope.bytes
     }
   }
 }

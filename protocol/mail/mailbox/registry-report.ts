@@ -6,7 +6,7 @@ import { addTally, type ByPriority, type MailCounts, NO_MAIL_COUNTS } from './co
 
 /** The current contents of a mailbox. */
 export interface MailGauges {
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
   readonly byPriority: ByPriority
   /** When the oldest envelope was stored, in hours since 1970. Null if the mailbox is empty. */
@@ -30,7 +30,7 @@ export const NO_MAIL: MailTotals = {
   behind: 0,
   counts: NO_MAIL_COUNTS,
   gauges: {
-    letters: 0,
+    envelopes: 0,
     bytes: 0,
     byPriority: { critical: 0, high: 0, normal: 0, low: 0 },
     oldestHour: null,
@@ -47,7 +47,7 @@ export function addTotals(a: MailTotals, b: MailTotals): MailTotals {
     behind: a.behind + b.behind,
     counts: addTally(a.counts, b.counts),
     gauges: {
-      letters: a.gauges.letters + b.gauges.letters,
+      envelopes: a.gauges.envelopes + b.gauges.envelopes,
       bytes: a.gauges.bytes + b.gauges.bytes,
       byPriority: { critical, high, normal, low },
       oldestHour: hours.length === 0 ? null : Math.min(...hours),

@@ -34,7 +34,7 @@ export interface StoredEnvelope extends EnvelopeHead {
 export interface EnvelopeStore {
   /** Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, in its constructor. */
   heads(): Iterable<EnvelopeHead>
-  insert(letters: readonly StoredEnvelope[]): void
+  insert(envelopes: readonly StoredEnvelope[]): void
   /** Deletes envelopes, and replaces the stored counts. */
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void
   /** Returns the stored counts, or undefined before the first deletion. */
@@ -93,7 +93,7 @@ export type PutOutcome =
 
 /** The limit for envelopes in flight to the owner: pushed, but not acknowledged. */
 export interface Window {
-  readonly letters: number
+  readonly envelopes: number
   readonly bytes: number
 }
 
@@ -104,23 +104,23 @@ export type MailboxInput<Origin> =
   | { readonly kind: 'hello'; readonly window: Window; readonly cursor: Uint8Array | undefined }
   /** The object woke up, and the owner's socket is still open. `state` is from the last `remember`. */
   | { readonly kind: 'resumed'; readonly state: Uint8Array }
-  | { readonly kind: 'took'; readonly ids: readonly Uint8Array[] }
+  | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
   | { readonly kind: 'ownerGone' }
   | { readonly kind: 'wake' }
 
 export type MailboxEffect<Origin> =
   | { readonly kind: 'answer'; readonly to: Origin; readonly outcome: PutOutcome }
-  /** Number of envelopes that `took` deleted. Missing if the store failed. */
-  | { readonly kind: 'taken'; readonly letters: number }
+  /** Number of envelopes that `ack` deleted. Missing if the store failed. */
+  | { readonly kind: 'taken'; readonly envelopes: number }
   /** Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to continue here. */
-  | { readonly kind: 'push'; readonly letter: StoredEnvelope; readonly cursor: Uint8Array }
+  | { readonly kind: 'push'; readonly stored: StoredEnvelope; readonly cursor: Uint8Array }
   /** Save the state with the owner's socket, for `resumed`. It has less than 100 bytes. */
   | { readonly kind: 'remember'; readonly state: Uint8Array }
   /** Log an error of the store. The machine has already handled it. */
   | { readonly kind: 'storeFailed'; readonly doing: 'insert' | 'remove' | 'read'; readonly error: unknown }
 
 export interface Page {
-  readonly letters: readonly StoredEnvelope[]
+  readonly envelopes: readonly StoredEnvelope[]
   /** Where the next page begins. */
   readonly cursor: Uint8Array
   /** True if there is a next page now. */

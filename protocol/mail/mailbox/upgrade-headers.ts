@@ -33,8 +33,8 @@ export function offeredHello(offered: string | null | undefined): HelloFrame | '
 }
 
 /** Decodes a hello from base64url. Returns undefined if it is invalid. */
-export function helloOf(letters: string): HelloFrame | undefined {
-  const bytes = fromBase64url(letters)
+export function helloOf(encoded: string): HelloFrame | undefined {
+  const bytes = fromBase64url(encoded)
   const frame = bytes && tryDecodeMail(bytes)
   return frame?.kind === 'hello' ? frame : undefined
 }

@@ -82,8 +82,8 @@ describe('unknown sender', () => {
     const { envelope } = await seal(suite, mallory, stolen, utf8('I am alice'), { nowMs: NOW })
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
     // Mallory has no signature of Alice over the right transcript.
-    const letter = phase.introduction!.letter
-    const signature = letter.slice(1_952, 1_952 + 3_309)
+    const initialMessage = phase.introduction!.initialMessage
+    const signature = initialMessage.slice(1_952, 1_952 + 3_309)
     const replaying = {
       id: alice.id,
       key: { publicKey: alice.identity.key.publicKey, sign: async () => signature },

@@ -12,7 +12,7 @@ import {
   newCorrespondence,
   nextKind,
   seal,
-  sessionToSpeakOn,
+  sessionToSendOn,
 } from '../../../protocol/mail/crypto/session-record.ts'
 import { MAIL_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits.ts'
 import { hex } from '../../core/crypto/golden.ts'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 
 /** Returns the session in which each of them would write. */
 const settledOn = ({ alice, bob }: { alice: Correspondent; bob: Correspondent }) =>
-  [alice.with(bob), bob.with(alice)].map((one) => hex(sessionToSpeakOn(one!, NOW)?.id ?? utf8('none')))
+  [alice.with(bob), bob.with(alice)].map((one) => hex(sessionToSendOn(one!, NOW)?.id ?? utf8('none')))
 
 describe('first message', () => {
   it.each([true, false])('first message: can be read, with a one-time prekey: %s', async (oneTime) => {
@@ -269,8 +269,8 @@ describe('invalid arguments', () => {
     const sealing = (bundle: Bundle | undefined, nowMs = NOW) =>
       seal(suite, alice, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs, bundle })
     await expect(sealing(undefined)).rejects.toThrow('needs a bundle')
-    await expect(sealing(ofCarol)).rejects.toThrow('of another peer')
-    await expect(sealing(ofBob, NOW + 30 * DAY)).rejects.toThrow('past its end')
+    await expect(sealing(ofCarol)).rejects.toThrow('belongs to another peer')
+    await expect(sealing(ofBob, NOW + 30 * DAY)).rejects.toThrow('has expired')
     expect(await bob.reads((await sealing(ofBob)).envelope)).toBe('x')
     const me = { ...alice, identity: alice.identity, mailbox: new Uint8Array(31) }
     const wrong = seal(suite, me, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle: ofBob })

@@ -14,9 +14,9 @@ import {
   checkAccess,
   dayOf,
   envelopeHash,
-  letterId,
+  envelopeIdOf,
   mailResource,
-  type ProofDesk,
+  type ProofContext,
   verifyProof,
 } from '../../../protocol/mail/crypto/put-proof.ts'
 import type { Proof } from '../../../protocol/mail/frames.ts'
@@ -32,7 +32,7 @@ const [mailbox, other] = [random(32), random(32)]
 const keys = [random(32), random(32), random(32)]
 const envelope = random(4_096)
 const ofEnvelope = await envelopeHash(hash, envelope)
-const deskOf = async (mailbox: Uint8Array): Promise<ProofDesk> => ({
+const deskOf = async (mailbox: Uint8Array): Promise<ProofContext> => ({
   hash,
   ring,
   mailbox,
@@ -68,7 +68,7 @@ describe('contact', () => {
   it("contact: can use any of the access keys, and the envelope's id is the beginning of its hash", async () => {
     const contact = { sender: 'contact', id: ofEnvelope.slice(0, 16) }
     for (const key of keys) expect(await verify(await access(key))).toEqual(contact)
-    expect(letterId(ofEnvelope)).toEqual(contact.id)
+    expect(envelopeIdOf(ofEnvelope)).toEqual(contact.id)
     expect(await verify(await access(), { keys, strangers: false })).toEqual(contact)
   })
 
@@ -113,7 +113,7 @@ describe('contact', () => {
 
 describe('unknown sender', () => {
   it('unknown sender: needs a proof of work for its envelope', async () => {
-    expect(await verify(await stamped())).toEqual({ sender: 'stranger', id: letterId(ofEnvelope) })
+    expect(await verify(await stamped())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
   })
 
   it('unknown sender: is refused before any computation if the owner blocks unknown senders', async () => {

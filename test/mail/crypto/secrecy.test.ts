@@ -4,7 +4,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
-import { doorsOf, speak } from '../../../protocol/mail/crypto/ratchet.ts'
+import { headerKeysOf, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import type { Speaking } from '../../../protocol/mail/crypto/session.ts'
 import type { Correspondence } from '../../../protocol/mail/crypto/session-record.ts'
 import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
@@ -18,7 +18,7 @@ beforeAll(async () => {
 })
 
 const skippedOf = (correspondence: Correspondence) =>
-  correspondence.sessions.flatMap(({ hearing }) => hearing.flatMap(({ skipped }) => skipped))
+  correspondence.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
 
 /** Returns the messages that the thief can decrypt. */
 async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): Promise<string[]> {
@@ -118,7 +118,7 @@ describe('earlier messages', () => {
   async function loses(speaker: Correspondent, count: number): Promise<void> {
     const [correspondence] = speaker.book
     let session = correspondence!.sessions[0]!
-    for (let lost = 0; lost < count; lost++) session = (await speak(suite, session)).session
+    for (let lost = 0; lost < count; lost++) session = (await nextSendingKey(suite, session)).session
     speaker.keeps({ ...correspondence!, sessions: [session] })
   }
 
@@ -129,10 +129,10 @@ describe('earlier messages', () => {
       await bob.reads(await alice.writes(bob, 'heard'))
       await alice.reads(await bob.writes(alice, 'next turn'))
     }
-    const hearing = bob.with(alice)!.sessions[0]!.hearing
-    expect(hearing.length).toBe(MAIL_CHAINS_MAX)
+    const receiving = bob.with(alice)!.sessions[0]!.receiving
+    expect(receiving.length).toBe(MAIL_CHAINS_MAX)
     // Only the current turn has a chain key, since no new messages can arrive in the others.
-    expect(hearing.map(({ key }) => key !== undefined)).toEqual(hearing.map((_, i) => i === 0))
+    expect(receiving.map(({ key }) => key !== undefined)).toEqual(receiving.map((_, i) => i === 0))
   })
 })
 
@@ -148,15 +148,15 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
     key: new Uint8Array(32),
     next: 1,
     before: 0,
-    doors: undefined,
+    headerKeys: undefined,
     introduction: undefined,
     ciphertext: new Uint8Array(1_120),
     ratchetKey: new Uint8Array(1_216),
     seed: suite.random(32),
-    answer: await doorsOf(suite.hash, session.root, session.turn + 1),
+    answer: await headerKeysOf(suite.hash, session.root, session.turn + 1),
   }
   const mirror = thief.stolen()
-  mirror.book = [{ ...correspondence!, sessions: [{ ...session, phase, hearing: [] }] }]
+  mirror.book = [{ ...correspondence!, sessions: [{ ...session, phase, receiving: [] }] }]
   return mirror
 }
 

@@ -3,13 +3,13 @@
 
 import { describe, expect, it } from 'vitest'
 import {
+  MAILBOX_ACK_IDS_MAX,
+  MAILBOX_ACKED_IDS_KEPT,
   MAILBOX_HELD_WINDOWS,
-  MAILBOX_TAKEN_REMEMBERED,
-  MAILBOX_TOOK_MAX,
 } from '../../../protocol/mail/mailbox/limits.ts'
-import { idOf, letter, READY, Scene } from './fake-mailbox.ts'
+import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
 
-const home = () => new Scene().starts().isReady()
+const ownerSocket = () => new Scene().starts().isReady()
 const reopened = (scene: Scene) => {
   scene.closes()
   while (scene.machine.state === 'waiting') scene.after(100)
@@ -22,61 +22,67 @@ const dropped = (scene: Scene, reason: string) =>
 describe('received envelopes', () => {
   it('mailbox client: hands over the envelopes of one message together', () => {
     const envelope = new Uint8Array(4_096).fill(7)
-    const scene = home()
-      .saysTogether(letter(1, { priority: 'high', envelope }), letter(2))
-      .says(letter(3))
+    const scene = ownerSocket()
+      .saysTogether(envelopeFrame(1, { priority: 'high', envelope }), envelopeFrame(2))
+      .says(envelopeFrame(3))
     expect(scene.handed).toEqual([[1, 2], [3]])
-    expect(scene.letters[0]).toEqual({ id: idOf(1), priority: 'high', hour: 472_222, envelope })
+    expect(scene.envelopes[0]).toEqual({ id: idOf(1), priority: 'high', hour: 472_222, envelope })
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([3, 4_296])
   })
 
   it('mailbox client: drops an envelope that it already holds', () => {
-    const scene = reopened(home().says(letter(1), letter(2))).saysTogether(letter(1), letter(2), letter(3))
+    const scene = reopened(ownerSocket().says(envelopeFrame(1), envelopeFrame(2))).saysTogether(
+      envelopeFrame(1),
+      envelopeFrame(2),
+      envelopeFrame(3),
+    )
     expect([scene.handed, dropped(scene, 'duplicate')]).toEqual([[[1], [2], [3]], 2])
-    expect(scene.took).toEqual([])
-    expect(scene.says(letter(3), letter(3)).machine.held).toBe(3)
+    expect(scene.acked).toEqual([])
+    expect(scene.says(envelopeFrame(3), envelopeFrame(3)).machine.held).toBe(3)
   })
 })
 
 describe('acknowledgements', () => {
   it('acknowledgement: all of one turn leave in one frame', () => {
-    const scene = home().says(letter(1), letter(2), letter(3))
-    scene.give({ kind: 'took', ids: [idOf(2)] }).give({ kind: 'took', ids: [idOf(1), idOf(3)] })
-    expect(scene.took).toEqual([])
+    const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3))
+    scene.give({ kind: 'ack', ids: [idOf(2)] }).give({ kind: 'ack', ids: [idOf(1), idOf(3)] })
+    expect(scene.acked).toEqual([])
     scene.give({ kind: 'endOfTurn' }).give({ kind: 'endOfTurn' })
-    expect([scene.took, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
+    expect([scene.acked, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
   })
 
   it('acknowledgement: is sent once for each envelope, also for one that came another way', () => {
-    const scene = home().says(letter(1))
-    scene.give({ kind: 'took', ids: [idOf(1), idOf(9), idOf(1)] }).give({ kind: 'endOfTurn' })
-    expect(scene.took).toEqual([[1, 9]])
+    const scene = ownerSocket().says(envelopeFrame(1))
+    scene.give({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).give({ kind: 'endOfTurn' })
+    expect(scene.acked).toEqual([[1, 9]])
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([0, 0])
   })
 
   it('acknowledgement: more than a frame holds continue in the next frame', () => {
-    const numbers = upTo(2 * MAILBOX_TOOK_MAX + 5)
-    const scene = home()
-      .give({ kind: 'took', ids: numbers.map(idOf) })
+    const numbers = upTo(2 * MAILBOX_ACK_IDS_MAX + 5)
+    const scene = ownerSocket()
+      .give({ kind: 'ack', ids: numbers.map(idOf) })
       .give({ kind: 'endOfTurn' })
-    expect(scene.took.map((each) => each.length)).toEqual([MAILBOX_TOOK_MAX, MAILBOX_TOOK_MAX, 5])
-    expect(scene.took.flat()).toEqual(numbers)
+    expect(scene.acked.map((each) => each.length)).toEqual([MAILBOX_ACK_IDS_MAX, MAILBOX_ACK_IDS_MAX, 5])
+    expect(scene.acked.flat()).toEqual(numbers)
   })
 
   it('acknowledgement: without a socket, is sent on the next one', () => {
-    const scene = home().says(letter(1), letter(2)).closes().takes(1).after(250)
-    expect([scene.opened, scene.took]).toEqual([[1, 2], []])
+    const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2)).closes().takes(1).after(250)
+    expect([scene.opened, scene.acked]).toEqual([[1, 2], []])
     scene.isReady()
-    expect(scene.took).toEqual([[1]])
+    expect(scene.acked).toEqual([[1]])
     scene.takes(2)
-    expect(scene.took).toEqual([[1], [2]])
+    expect(scene.acked).toEqual([[1], [2]])
   })
 
   it('acknowledgement: is repeated only if the mailbox sends the envelope again', () => {
-    const scene = reopened(home().says(letter(1), letter(2), letter(3)).takes(1, 2))
-    expect(scene.took).toEqual([[1, 2]])
-    scene.saysTogether(letter(1), letter(2), letter(3), letter(4))
-    expect([scene.took, scene.handed, dropped(scene, 'duplicate')]).toEqual([
+    const scene = reopened(
+      ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3)).takes(1, 2),
+    )
+    expect(scene.acked).toEqual([[1, 2]])
+    scene.saysTogether(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3), envelopeFrame(4))
+    expect([scene.acked, scene.handed, dropped(scene, 'duplicate')]).toEqual([
       [
         [1, 2],
         [1, 2],
@@ -87,30 +93,30 @@ describe('acknowledgements', () => {
   })
 
   it('acknowledgement: is sent before the client closes in the same turn', () => {
-    const scene = home().says(letter(1))
-    scene.give({ kind: 'took', ids: [idOf(1)] }).give({ kind: 'close' })
-    expect([scene.took, scene.closed]).toEqual([[[1]], [1]])
+    const scene = ownerSocket().says(envelopeFrame(1))
+    scene.give({ kind: 'ack', ids: [idOf(1)] }).give({ kind: 'close' })
+    expect([scene.acked, scene.closed]).toEqual([[[1]], [1]])
   })
 
   it('acknowledgement: a limited number is remembered, and the oldest is forgotten', () => {
-    const scene = home().takes(...upTo(MAILBOX_TAKEN_REMEMBERED + 1))
-    scene.says(letter(1), letter(2), letter(MAILBOX_TAKEN_REMEMBERED + 1))
-    expect([scene.handed, scene.took.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_TAKEN_REMEMBERED + 1]]])
+    const scene = ownerSocket().takes(...upTo(MAILBOX_ACKED_IDS_KEPT + 1))
+    scene.says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(MAILBOX_ACKED_IDS_KEPT + 1))
+    expect([scene.handed, scene.acked.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_ACKED_IDS_KEPT + 1]]])
   })
 
   it('acknowledgement: a limited number waits for a socket', () => {
-    const scene = home()
+    const scene = ownerSocket()
       .closes()
-      .takes(...upTo(MAILBOX_TAKEN_REMEMBERED + 10))
+      .takes(...upTo(MAILBOX_ACKED_IDS_KEPT + 10))
     scene.after(250).isReady()
-    expect(scene.took.flat()).toEqual(upTo(MAILBOX_TAKEN_REMEMBERED, 11))
+    expect(scene.acked.flat()).toEqual(upTo(MAILBOX_ACKED_IDS_KEPT, 11))
   })
 })
 
 describe('floods of envelopes', () => {
-  const window = { letters: 4, bytes: 1_000 }
-  const most = window.letters * MAILBOX_HELD_WINDOWS
-  const small = (number: number) => letter(number, { envelope: new Uint8Array(10) })
+  const window = { envelopes: 4, bytes: 1_000 }
+  const most = window.envelopes * MAILBOX_HELD_WINDOWS
+  const small = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(10) })
   const narrow = () => new Scene({ window }).starts().isReady()
 
   it('mailbox client: drops and counts envelopes above its limit', () => {
@@ -120,10 +126,10 @@ describe('floods of envelopes', () => {
   })
 
   it('mailbox client: limits the bytes too, but accepts a single envelope of any size', () => {
-    const large = (number: number) => letter(number, { envelope: new Uint8Array(900) })
+    const large = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(900) })
     const scene = narrow().says(...upTo(10).map(large))
     expect([scene.handed.flat(), dropped(scene, 'over-window')]).toEqual([[1, 2], 8])
-    const huge = narrow().says(letter(1, { envelope: new Uint8Array(9_000) }), small(2))
+    const huge = narrow().says(envelopeFrame(1, { envelope: new Uint8Array(9_000) }), small(2))
     expect([huge.handed.flat(), dropped(huge, 'over-window')]).toEqual([[1], 1])
   })
 
@@ -138,7 +144,7 @@ describe('floods of envelopes', () => {
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])
     scene.takes(4)
-    expect([scene.took, scene.closed, scene.told.at(-1)]).toEqual([[[1, 2, 3], [4]], [1], 'interrupted'])
+    expect([scene.acked, scene.closed, scene.told.at(-1)]).toEqual([[[1, 2, 3], [4]], [1], 'interrupted'])
     scene.after(250).isReady()
     scene.says(...upTo(most + 2 - 4, 5).map(small))
     expect(scene.handed.flat()).toEqual(upTo(most + 2))
@@ -158,7 +164,7 @@ describe('floods of envelopes', () => {
   })
 
   it('mailbox client: counts undecodable frames, and stays connected', () => {
-    const scene = home()
+    const scene = ownerSocket()
     for (let i = 0; i < 1_000; i++) scene.sends(Uint8Array.of(0x65, i & 255))
     expect([dropped(scene, 'malformed'), scene.machine.held, scene.machine.state]).toEqual([
       1_000,

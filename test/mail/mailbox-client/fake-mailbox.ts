@@ -38,9 +38,9 @@ export const idOf = (number: number) => {
 export const numberOf = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(0)
 
 /** Returns an envelope frame whose id is this number. */
-export function letter(number: number, fields: Partial<EnvelopeFrame> = {}): EnvelopeFrame {
+export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {}): EnvelopeFrame {
   return {
-    kind: 'letter',
+    kind: 'envelope',
     id: idOf(number),
     priority: 'normal',
     hour: 472_222,
@@ -53,9 +53,9 @@ export function letter(number: number, fields: Partial<EnvelopeFrame> = {}): Env
 export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientInput, MailboxClientEffect> {
   /** The numbers of the envelopes that were handed over, by message. */
   readonly handed: number[][] = []
-  readonly letters: ReceivedEnvelope[] = []
-  /** The numbers in each `took` frame. */
-  readonly took: number[][] = []
+  readonly envelopes: ReceivedEnvelope[] = []
+  /** The numbers in each `ack` frame. */
+  readonly acked: number[][] = []
   /** The tokens of requests in each message, and their answers. */
   readonly asked: number[][] = []
   readonly answers: [token: number, kind: string | undefined][] = []
@@ -90,7 +90,7 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
 
   /** Acknowledges the envelopes in one turn. */
   takes(...numbers: number[]): this {
-    for (const number of numbers) this.give({ kind: 'took', ids: [idOf(number)] })
+    for (const number of numbers) this.give({ kind: 'ack', ids: [idOf(number)] })
     return this.give({ kind: 'endOfTurn' })
   }
 
@@ -109,8 +109,8 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
       case 'ready':
         this.#ready = true
         return this.#tell(`ready ${effect.stored} ${effect.oneTimeLeft}`)
-      case 'letters':
-        return this.#given(effect.letters)
+      case 'envelopes':
+        return this.#given(effect.envelopes)
       case 'prekeysLeft':
         return this.#tell(`prekeysLeft ${effect.left}`)
       case 'drop':
@@ -134,18 +134,18 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
       return
     }
     const frame = decodeMail(message)
-    if (frame.kind !== 'took' || frame.ids.length === 0) throw new Error(`${frame.kind}, or one of nothing`)
-    this.took.push(frame.ids.map(numberOf))
+    if (frame.kind !== 'ack' || frame.ids.length === 0) throw new Error(`${frame.kind}, or one of nothing`)
+    this.acked.push(frame.ids.map(numberOf))
   }
 
-  #given(letters: readonly ReceivedEnvelope[]): void {
-    if (letters.length === 0) throw new Error('no letters')
-    for (const { id } of letters) {
+  #given(envelopes: readonly ReceivedEnvelope[]): void {
+    if (envelopes.length === 0) throw new Error('no envelopes')
+    for (const { id } of envelopes) {
       const key = toBase64url(id)
-      if (this.#known.has(key)) throw new Error(`letter ${numberOf(id)} a second time`)
+      if (this.#known.has(key)) throw new Error(`envelope ${numberOf(id)} a second time`)
       this.#known.add(key)
     }
-    this.letters.push(...letters)
-    this.handed.push(letters.map(({ id }) => numberOf(id)))
+    this.envelopes.push(...envelopes)
+    this.handed.push(envelopes.map(({ id }) => numberOf(id)))
   }
 }

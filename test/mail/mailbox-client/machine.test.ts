@@ -14,11 +14,11 @@ import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import {
   MAILBOX_MESSAGE_BYTES_MAX,
   MAILBOX_WINDOW_BYTES,
-  MAILBOX_WINDOW_LETTERS,
+  MAILBOX_WINDOW_ENVELOPES,
 } from '../../../protocol/mail/mailbox/limits.ts'
-import { letter, READY, Scene } from './fake-mailbox.ts'
+import { envelopeFrame, READY, Scene } from './fake-mailbox.ts'
 
-const home = () => new Scene().starts().isReady()
+const ownerSocket = () => new Scene().starts().isReady()
 const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
 const HOUR_MS = 3_600_000
 
@@ -28,7 +28,7 @@ describe('opening a mailbox socket', () => {
     expect(scene.hello).toEqual({
       kind: 'hello',
       version: 1,
-      letters: MAILBOX_WINDOW_LETTERS,
+      envelopes: MAILBOX_WINDOW_ENVELOPES,
       bytes: MAILBOX_WINDOW_BYTES,
       cursor: new Uint8Array(),
     })
@@ -38,16 +38,16 @@ describe('opening a mailbox socket', () => {
   })
 
   it('mailbox socket: accepts another window, and refuses an invalid one', () => {
-    expect(new Scene({ window: { letters: 1, bytes: 5_000 } }).starts().hello).toMatchObject({
-      letters: 1,
+    expect(new Scene({ window: { envelopes: 1, bytes: 5_000 } }).starts().hello).toMatchObject({
+      envelopes: 1,
       bytes: 5_000,
     })
     for (const window of [
-      { letters: 0, bytes: 1 },
-      { letters: 1.5, bytes: 1 },
-      { letters: 1_025, bytes: 1 },
-      { letters: 1, bytes: 0 },
-      { letters: 1, bytes: 2 ** 22 + 1 },
+      { envelopes: 0, bytes: 1 },
+      { envelopes: 1.5, bytes: 1 },
+      { envelopes: 1_025, bytes: 1 },
+      { envelopes: 1, bytes: 0 },
+      { envelopes: 1, bytes: 2 ** 22 + 1 },
     ])
       expect(() => new Scene({ window })).toThrow(RangeError)
   })
@@ -62,7 +62,7 @@ describe('opening a mailbox socket', () => {
   })
 
   it('mailbox socket: opens once if it is started twice', () => {
-    expect(home().starts().opened).toEqual([1])
+    expect(ownerSocket().starts().opened).toEqual([1])
   })
 })
 
@@ -75,19 +75,19 @@ describe('refusals by the edge', () => {
     'pass-foreign',
     'pass-malformed',
   ] as const)('mailbox socket: does not reconnect after the refusal %s', (refusal) => {
-    for (const scene of [new Scene().starts(), home()]) {
+    for (const scene of [new Scene().starts(), ownerSocket()]) {
       scene.closes(codeOf(refusal))
       expect([scene.told.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
       expect(scene.machine.wakeAtMs).toBeUndefined()
       scene.give({ kind: 'networkChanged' }).give({ kind: 'suspected' }).starts().takes(1).after(HOUR_MS)
-      expect([scene.opened, scene.took]).toEqual([[1], []])
+      expect([scene.opened, scene.acked]).toEqual([[1], []])
     }
   })
 
   it.each(['flooding', 'vanished', 'edge-busy', 'internal', 'misconfigured'] as const)(
     'mailbox socket: reconnects after the refusal %s',
     (refusal) => {
-      const scene = home().closes(codeOf(refusal)).after(RECONNECT_BASE_MS)
+      const scene = ownerSocket().closes(codeOf(refusal)).after(RECONNECT_BASE_MS)
       expect([scene.told, scene.opened]).toEqual([
         ['ready 3 50', 'interrupted'],
         [1, 2],
@@ -112,8 +112,8 @@ describe('refusals by the edge', () => {
   })
 
   it('mailbox socket: ignores events of an old socket', () => {
-    const scene = home().closes().after(1_000).isReady()
-    const late = encodeMail(letter(1))
+    const scene = ownerSocket().closes().after(1_000).isReady()
+    const late = encodeMail(envelopeFrame(1))
     scene.give({ kind: 'socketMessage', socket: 1, bytes: late })
     scene.give({ kind: 'socketClosed', socket: 1, code: codeOf('superseded') })
     expect([scene.handed, scene.machine.state, scene.told.length]).toEqual([[], 'joined', 3])
@@ -122,23 +122,23 @@ describe('refusals by the edge', () => {
 
 describe('open mailbox socket', () => {
   it('mailbox socket: is pinged, and replaced if it does not answer', () => {
-    const scene = home().after(10 * KEEP_ALIVE_MS)
+    const scene = ownerSocket().after(10 * KEEP_ALIVE_MS)
     expect([scene.texts.length, scene.opened]).toEqual([10, [1]])
     scene.after(KEEP_ALIVE_MS / 2 + PONG_TIMEOUT_MS + RECONNECT_BASE_MS + 1_000, 'dead')
     expect([scene.closed, scene.opened.slice(0, 2)]).toEqual([[1], [1, 2]])
   })
 
   it('mailbox socket: any message shows that it works', () => {
-    const scene = home().give({ kind: 'suspected' })
+    const scene = ownerSocket().give({ kind: 'suspected' })
     expect(scene.texts).toEqual(['ping'])
-    scene.says(letter(1)).after(PONG_SUSPECT_MS)
+    scene.says(envelopeFrame(1)).after(PONG_SUSPECT_MS)
     expect(scene.closed).toEqual([])
   })
 
   it.each(['networkChanged', 'suspected'] as const)(
     'mailbox socket: is pinged at once after %s, and has little time to answer',
     (kind) => {
-      const scene = home()
+      const scene = ownerSocket()
         .give({ kind })
         .after(PONG_SUSPECT_MS - 1, 'dead')
       expect([scene.texts, scene.closed]).toEqual([['ping'], []])
@@ -148,17 +148,17 @@ describe('open mailbox socket', () => {
   )
 
   it('mailbox socket: reconnects at once when the network changes', () => {
-    const scene = home().closes()
+    const scene = ownerSocket().closes()
     expect(scene.opened).toEqual([1])
     scene.give({ kind: 'networkChanged' })
     expect(scene.opened).toEqual([1, 2])
   })
 
   it('mailbox socket: can be closed in any state, and leaves no timer', () => {
-    const waiting = home().closes()
+    const waiting = ownerSocket().closes()
     const admitting = new Scene()
     admitting.passes = 'awaited'
-    for (const scene of [new Scene(), new Scene().starts(), home(), waiting, admitting.starts()]) {
+    for (const scene of [new Scene(), new Scene().starts(), ownerSocket(), waiting, admitting.starts()]) {
       const sockets = scene.machine.state === 'connecting' || scene.machine.state === 'joined' ? [1] : []
       scene.give({ kind: 'close' })
       expect([scene.closed, scene.told.at(-1), scene.machine.wakeAtMs]).toEqual([
@@ -174,22 +174,22 @@ describe('open mailbox socket', () => {
 
 describe('a message of the mailbox', () => {
   it('mailbox client: reports how many prekeys the mailbox has left', () => {
-    expect(home().says({ kind: 'prekeysLeft', left: 7 }).told.at(-1)).toBe('prekeysLeft 7')
+    expect(ownerSocket().says({ kind: 'prekeysLeft', left: 7 }).told.at(-1)).toBe('prekeysLeft 7')
   })
 
   const never: readonly MailFrame[] = [
     READY,
-    { kind: 'hello', version: 1, letters: 1, bytes: 1, cursor: new Uint8Array() },
-    { kind: 'took', ids: [] },
+    { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
+    { kind: 'ack', ids: [] },
     { kind: 'stored', token: 1, known: false, ttlS: 1 },
     { kind: 'refused', token: 1, reason: 'internal', retryAfterMs: 0 },
   ]
   it.each(never)('mailbox client: drops and counts an unexpected frame: $kind', (frame) => {
-    const scene = home().says(frame)
+    const scene = ownerSocket().says(frame)
     expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
   })
 
-  it.each([letter(1), { kind: 'prekeysLeft', left: 1 } as const])(
+  it.each([envelopeFrame(1), { kind: 'prekeysLeft', left: 1 } as const])(
     'before it is ready is counted: $kind',
     (frame) => {
       const scene = new Scene().starts().says(frame)
@@ -198,7 +198,7 @@ describe('a message of the mailbox', () => {
   )
 
   it('mailbox client: drops and counts frames of rooms, and waits for the close after a refusal', () => {
-    const scene = home()
+    const scene = ownerSocket()
     scene.sends(encode({ kind: 'left', address: 1, reason: 'lost' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
     expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
@@ -208,22 +208,23 @@ describe('a message of the mailbox', () => {
     ['nothing', new Uint8Array()],
     ['a batch of nothing', Uint8Array.of(1)],
     ['no frame', Uint8Array.of(0xee, 1, 2)],
-    ['a letter cut short', encodeMail(letter(1)).subarray(0, 12)],
+    ['an envelope cut short', encodeMail(envelopeFrame(1)).subarray(0, 12)],
     ['ready, cut short', encodeMail(READY).subarray(0, 5)],
   ])('mailbox client: counts a malformed message (%s)', (_, bytes) => {
-    expect(home().sends(bytes).told.at(-1)).toBe('drop malformed')
+    expect(ownerSocket().sends(bytes).told.at(-1)).toBe('drop malformed')
     expect(new Scene().starts().sends(bytes).machine.state).toBe('connecting')
   })
 
   it('mailbox client: drops and counts a message above the size limit', () => {
-    const room = MAILBOX_MESSAGE_BYTES_MAX - encodeMail(letter(1, { envelope: new Uint8Array() })).length
-    const scene = home().says(letter(1, { envelope: new Uint8Array(room + 1) }))
+    const room =
+      MAILBOX_MESSAGE_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
+    const scene = ownerSocket().says(envelopeFrame(1, { envelope: new Uint8Array(room + 1) }))
     expect([scene.told.at(-1), scene.handed]).toEqual(['drop too-large', []])
-    expect(scene.says(letter(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])
+    expect(scene.says(envelopeFrame(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])
   })
 
   it('mailbox client: accepts `ready` and envelopes in one message', () => {
-    const scene = new Scene().starts().saysTogether(READY, letter(1), letter(2))
+    const scene = new Scene().starts().saysTogether(READY, envelopeFrame(1), envelopeFrame(2))
     expect([scene.told, scene.handed]).toEqual([['ready 3 50'], [[1, 2]]])
   })
 })

@@ -101,13 +101,13 @@ describe('mailbox client with a real mailbox', () => {
         const world = new World(() => jitter / 1_000)
         for (const each of steps) {
           each(world)
-          const most = WINDOW.letters * MAILBOX_HELD_WINDOWS
-          if (world.home.held > most) throw new Error(`${world.home.held} are held`)
-          if (world.home.held !== world.held.length) throw new Error('the books differ')
+          const most = WINDOW.envelopes * MAILBOX_HELD_WINDOWS
+          if (world.ownerSocket.held > most) throw new Error(`${world.ownerSocket.held} are held`)
+          if (world.ownerSocket.held !== world.held.length) throw new Error('the books differ')
         }
         heal(world)
         expect([...world.handed].sort((a, b) => a - b)).toEqual([...world.stored].sort((a, b) => a - b))
-        expect([world.stillThere, world.home.held]).toEqual([[], 0])
+        expect([world.stillThere, world.ownerSocket.held]).toEqual([[], 0])
         for (const reason of world.drops.keys()) expect(['duplicate', 'over-window']).toContain(reason)
       }),
       { numRuns: 300 },
@@ -122,7 +122,7 @@ describe('mailbox client with a real mailbox', () => {
       world.after(2_000)
       world.arrive(30)
     }
-    expect(world.home.held).toBe(WINDOW.letters * MAILBOX_HELD_WINDOWS)
+    expect(world.ownerSocket.held).toBe(WINDOW.envelopes * MAILBOX_HELD_WINDOWS)
     expect(world.drops.get('over-window')).toBeGreaterThan(0)
     heal(world)
     expect([new Set(world.handed).size, world.handed.length, world.stillThere]).toEqual([48, 48, []])

@@ -20,7 +20,7 @@ import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { MemoryEnvelopeStore } from '../mailbox/memory-store.ts'
 import { idOf, numberOf } from './fake-mailbox.ts'
 
-export const WINDOW = { letters: 3, bytes: 20_000 }
+export const WINDOW = { envelopes: 3, bytes: 20_000 }
 const TTL_MS = 30 * 86_400_000
 
 type ToHome = { readonly bytes: Uint8Array } | { readonly text: string } | { readonly code: number }
@@ -44,9 +44,9 @@ class FlakyStore implements EnvelopeStore {
   heads(): Iterable<EnvelopeHead> {
     return this.#inner.heads()
   }
-  insert(letters: readonly StoredEnvelope[]): void {
+  insert(envelopes: readonly StoredEnvelope[]): void {
     this.#check()
-    this.#inner.insert(letters)
+    this.#inner.insert(envelopes)
   }
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
     this.#check()
@@ -67,7 +67,7 @@ class FlakyStore implements EnvelopeStore {
 export class World {
   nowMs = START_MS
   readonly store = new FlakyStore()
-  readonly home: MailboxClientMachine
+  readonly ownerSocket: MailboxClientMachine
   mailbox: MailboxMachine<number>
   /** Envelopes that the mailbox answered with `stored`. */
   readonly stored = new Set<number>()
@@ -83,7 +83,7 @@ export class World {
   #owner: Line | undefined
 
   constructor(random: () => number) {
-    this.home = new MailboxClientMachine({ random, window: WINDOW })
+    this.ownerSocket = new MailboxClientMachine({ random, window: WINDOW })
     this.mailbox = new MailboxMachine<number>(this.store, DEFAULT_MAILBOX_CONFIG, 1)
     this.give({ kind: 'start' })
   }
@@ -109,7 +109,7 @@ export class World {
   takes(count: number, from: number): void {
     for (let i = 0; i < count && this.held.length > 0; i++) {
       const [number] = this.held.splice(from % this.held.length, 1) as [number]
-      this.give({ kind: 'took', ids: [idOf(number)] })
+      this.give({ kind: 'ack', ids: [idOf(number)] })
     }
     this.give({ kind: 'endOfTurn' })
   }
@@ -153,8 +153,8 @@ export class World {
   after(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
-      if (wakes > 10_000) throw new Error(`a spin at ${this.nowMs - START_MS} ms, ${this.home.state}`)
-      const atMs = Math.min(this.home.wakeAtMs ?? untilMs, this.mailbox.wakeAtMs ?? untilMs)
+      if (wakes > 10_000) throw new Error(`a spin at ${this.nowMs - START_MS} ms, ${this.ownerSocket.state}`)
+      const atMs = Math.min(this.ownerSocket.wakeAtMs ?? untilMs, this.mailbox.wakeAtMs ?? untilMs)
       if (atMs >= untilMs) break
       this.nowMs = Math.max(this.nowMs, atMs)
       this.#wake()
@@ -164,13 +164,13 @@ export class World {
   }
 
   give(input: MailboxClientInput): void {
-    for (const effect of this.home.receive(input, this.nowMs)) this.#perform(effect)
+    for (const effect of this.ownerSocket.receive(input, this.nowMs)) this.#perform(effect)
   }
 
   // ---- running both machines ------------------------------------------------------------------------------------
 
   #wake(): void {
-    if ((this.home.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.give({ kind: 'wake' })
+    if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.give({ kind: 'wake' })
     if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.#tell({ kind: 'wake' })
   }
 
@@ -196,10 +196,11 @@ export class World {
         return void this.#line?.toHome.push({ text: 'pong' })
       case 'sendMessage':
         return void this.#line?.toMailbox.push({ bytes: effect.message })
-      case 'letters':
-        for (const { id, envelope } of effect.letters) {
+      case 'envelopes':
+        for (const { id, envelope } of effect.envelopes) {
           const number = numberOf(id)
-          if (envelope.some((byte) => byte !== (number & 255))) throw new Error(`letter ${number} is another`)
+          if (envelope.some((byte) => byte !== (number & 255)))
+            throw new Error(`envelope ${number} is another`)
           this.handed.push(number)
           this.held.push(number)
         }
@@ -222,8 +223,8 @@ export class World {
         if (effect.outcome.ok) this.stored.add(effect.to)
         return
       case 'push': {
-        const { id, priority, hour, envelope } = effect.letter
-        const bytes = encodeMail({ kind: 'letter', id, priority, hour, cursor: effect.cursor, envelope })
+        const { id, priority, hour, envelope } = effect.stored
+        const bytes = encodeMail({ kind: 'envelope', id, priority, hour, cursor: effect.cursor, envelope })
         return void this.#owner?.toHome.push({ bytes })
       }
       case 'remember':
@@ -235,20 +236,20 @@ export class World {
   #heard(line: Line, said: ToMailbox): void {
     if ('gone' in said) return this.#end(line)
     if ('hello' in said) {
-      const { letters, bytes, cursor } = said.hello
+      const { envelopes, bytes, cursor } = said.hello
       this.#owner?.toHome.push({ code: CLOSE_CODE_BASE + REFUSAL.superseded })
       this.#owner = line
       const ready = encodeMail({ kind: 'ready', version: 1, keepAliveMs: 10_000, stored: 0, oneTimeLeft: 0 })
       line.toHome.push({ bytes: ready })
       return this.#tell({
         kind: 'hello',
-        window: { letters, bytes },
+        window: { envelopes, bytes },
         cursor: cursor.length > 0 ? cursor : undefined,
       })
     }
     const frame = decodeMail(said.bytes)
-    if (frame.kind !== 'took') throw new Error(`the owner said ${frame.kind}`)
-    if (line === this.#owner) this.#tell({ kind: 'took', ids: frame.ids })
+    if (frame.kind !== 'ack') throw new Error(`the owner said ${frame.kind}`)
+    if (line === this.#owner) this.#tell({ kind: 'ack', ids: frame.ids })
   }
 
   #reached({ socket }: Line, told: ToHome): void {

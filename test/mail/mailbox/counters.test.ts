@@ -7,7 +7,7 @@ import * as limits from '../../../protocol/mail/mailbox/limits.ts'
 import { Box, HOUR_MS, UNPACED } from './mailbox.ts'
 
 function eventful(): Box {
-  const box = new Box({ ...UNPACED, lettersMax: 4 })
+  const box = new Box({ ...UNPACED, envelopesMax: 4 })
   box.put(1, { priority: 'critical', ttlMs: HOUR_MS })
   box.put(2, { priority: 'low' })
   box.put(2, { priority: 'low' })
@@ -17,7 +17,7 @@ function eventful(): Box {
   box.machine.page(undefined, 1, box.nowMs)
   box.owner()
   box.machine.page(undefined, 10, box.nowMs)
-  box.took(2, 2, 99)
+  box.ack(2, 2, 99)
   box.waits(HOUR_MS)
   return box
 }
@@ -65,7 +65,7 @@ describe('mailbox counters', () => {
     box.nowMs += 2 * HOUR_MS
     for (const _ of [1, 2, 3]) {
       box.sleeps()
-      expect(box.machine.stats(box.nowMs).letters).toBe(0)
+      expect(box.machine.stats(box.nowMs).envelopes).toBe(0)
       expect(box.machine.tally.all()).toMatchObject({ accepted: { normal: 1 }, expired: { normal: 0 } })
     }
     box.waits(0)
@@ -78,17 +78,17 @@ describe('mailbox counters', () => {
     box.put(1)
     box.owner()
     box.store.failing.add('remove')
-    box.took(1)
+    box.ack(1)
     expect(box.machine.tally.all().acknowledged.normal).toBe(0)
     box.store.failing.clear()
-    box.took(1)
+    box.ack(1)
     expect(box.machine.tally.all().acknowledged.normal).toBe(1)
   })
 
   it('mailbox statistics: describe the envelopes that are stored now', () => {
     const box = eventful()
     expect(box.machine.stats(box.nowMs)).toEqual({
-      letters: 1,
+      envelopes: 1,
       bytes: 4_096,
       byPriority: { critical: 0, high: 0, normal: 0, low: 1 },
       oldestHour: 490_000,
@@ -100,16 +100,16 @@ describe('mailbox settings', () => {
   it('mailbox settings: are the limits by default', () => {
     const config = mailboxConfig({ MAILBOX_LETTERS_MAX: '' })
     expect(config).toEqual(DEFAULT_MAILBOX_CONFIG)
-    expect(config.lettersMax).toBe(limits.MAILBOX_LETTERS_MAX)
+    expect(config.envelopesMax).toBe(limits.MAILBOX_LETTERS_MAX)
     expect(config.bytesMax).toBe(limits.MAILBOX_BYTES_MAX)
-    expect(config.rates.contact.letters.burst).toBe(limits.MAILBOX_CONTACTS_BURST)
+    expect(config.rates.contact.envelopes.burst).toBe(limits.MAILBOX_CONTACTS_BURST)
     expect(config.rates.stranger.bytes.burst).toBe(limits.MAILBOX_STRANGERS_BYTES_BURST)
   })
 
   it('mailbox settings: can be changed, and the burst follows the rate', () => {
     const config = mailboxConfig({ MAILBOX_LETTERS_MAX: '500', MAILBOX_STRANGERS_PER_SECOND: 2 })
-    expect(config.lettersMax).toBe(500)
-    expect(config.rates.stranger.letters).toEqual({ perSecond: 2, burst: 100 })
+    expect(config.envelopesMax).toBe(500)
+    expect(config.rates.stranger.envelopes).toEqual({ perSecond: 2, burst: 100 })
     expect(config.rates.contact).toEqual(DEFAULT_MAILBOX_CONFIG.rates.contact)
   })
 

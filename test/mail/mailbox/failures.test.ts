@@ -30,7 +30,7 @@ describe('mailbox with a failing store', () => {
 
   it('failing store: a refused envelope does not count for the rate limit', () => {
     const once = { perSecond: 0.001, burst: 1 }
-    const box = new Box({ rates: { ...UNPACED.rates, contact: { letters: once, bytes: FREE } } })
+    const box = new Box({ rates: { ...UNPACED.rates, contact: { envelopes: once, bytes: FREE } } })
     box.store.failing.add('insert')
     expect(box.put(1)).toMatchObject({ reason: 'internal' })
     box.store.failing.clear()
@@ -44,14 +44,14 @@ describe('mailbox with a failing store', () => {
     for (const n of [1, 2]) box.put(n)
     expect(box.numbers()).toEqual([1, 2])
     box.store.failing.add('remove')
-    box.took(1)
+    box.ack(1)
     expect(box.taken).toBe(0)
     expect(box.machine.has(idOf(1), box.nowMs)).toBe(true)
     expect(box.numbers()).toEqual([]) // not at once, since it would fail again
     box.store.failing.clear()
     box.waits(5_000)
     expect(box.numbers()).toEqual([1, 2])
-    box.took(1, 2)
+    box.ack(1, 2)
     expect(box.stored()).toEqual([])
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
@@ -63,7 +63,7 @@ describe('mailbox with a failing store', () => {
     box.waits(HOUR_MS + 20_000)
     expect(box.failures.length).toBeGreaterThan(1)
     expect(box.failures.length).toBeLessThan(6)
-    expect(box.machine.stats(box.nowMs).letters).toBe(0)
+    expect(box.machine.stats(box.nowMs).envelopes).toBe(0)
     box.store.failing.clear()
     box.waits(5_000)
     expect(box.stored()).toEqual([])
@@ -89,7 +89,7 @@ describe('mailbox with a failing store', () => {
     for (const n of [1, 2, 3]) box.put(n)
     box.store.lose(idOf(1))
     box.store.lose(idOf(2))
-    expect(box.machine.page(undefined, 1, box.nowMs)?.letters.map(({ id }) => id[3])).toEqual([3])
+    expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes.map(({ id }) => id[3])).toEqual([3])
     box.store.lose(idOf(3))
     box.owner()
     expect(box.numbers()).toEqual([])

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'
-import { MAILBOX_GONE_REMEMBERED } from '../../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_DELETED_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import { Box, DAY_MS, HOUR_MS, idOf, KIB, putOf, START_MS, UNPACED } from './mailbox.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
@@ -47,7 +47,7 @@ describe('mailbox: storing envelopes', () => {
     const box = new Box()
     const ended = box.put(1, { ttlMs: HOUR_MS })
     const taken = box.put(2)
-    box.took(2)
+    box.ack(2)
     box.nowMs += HOUR_MS
     expect(box.put(1)).toEqual({ ...ended, known: true }) // before the alarm
     box.waits(0)
@@ -59,10 +59,10 @@ describe('mailbox: storing envelopes', () => {
 
   it('mailbox: remembers a limited number of deleted envelopes, and stores older ones again', () => {
     const box = new Box(UNPACED)
-    const count = MAILBOX_GONE_REMEMBERED + 1
+    const count = MAILBOX_DELETED_IDS_MAX + 1
     for (let n = 1; n <= count; n++) {
       box.put(n)
-      box.took(n)
+      box.ack(n)
     }
     expect(box.put(1)).toMatchObject({ ok: true, known: false })
     expect(box.put(count)).toMatchObject({ ok: true, known: true })
@@ -86,7 +86,7 @@ describe('mailbox: storing envelopes', () => {
     const box = new Box()
     const put = { ...putOf(1), id: new Uint8Array(length) }
     expect(box.puts([put])).toMatchObject([{ ok: false, reason: 'malformed' }])
-    box.tell({ kind: 'took', ids: [put.id] })
+    box.tell({ kind: 'ack', ids: [put.id] })
     expect(box.machine.has(put.id, box.nowMs)).toBe(false)
   })
 
@@ -95,7 +95,7 @@ describe('mailbox: storing envelopes', () => {
     const message = new Uint8Array(4 * KIB + 16)
     box.puts([{ ...putOf(1), id: message.subarray(0, 16), envelope: message.subarray(16) }])
     message.fill(7)
-    expect(box.machine.page(undefined, 1, box.nowMs)?.letters[0]?.id).toEqual(new Uint8Array(16))
+    expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes[0]?.id).toEqual(new Uint8Array(16))
     expect(box.machine.has(new Uint8Array(16), box.nowMs)).toBe(true)
   })
 })
@@ -123,24 +123,24 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.machine.wakeAtMs).toBe(endMs)
     box.waits(endMs - START_MS - 1)
     expect(box.stored()).toEqual([1, 2])
-    expect(box.machine.page(undefined, 10, box.nowMs)?.letters.length).toBe(2)
+    expect(box.machine.page(undefined, 10, box.nowMs)?.envelopes.length).toBe(2)
     const removals = box.store.calls.remove
     box.waits(1)
     expect(box.stored()).toEqual([])
     expect(box.store.calls.remove).toBe(removals + 1)
     expect(box.machine.wakeAtMs).toBeUndefined()
-    expect(box.machine.stats(box.nowMs)).toMatchObject({ letters: 0, bytes: 0, oldestHour: undefined })
+    expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0, oldestHour: undefined })
   })
 
   it('envelope expiry: an expired envelope is not pushed, read or counted, even if the alarm is late', () => {
-    const box = new Box({ lettersMax: 4 })
+    const box = new Box({ envelopesMax: 4 })
     for (const n of [1, 2]) box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ reason: 'over-quota' })
     box.nowMs += HOUR_MS
     expect(box.machine.has(idOf(1), box.nowMs)).toBe(false)
-    expect(box.machine.stats(box.nowMs)).toMatchObject({ letters: 0, bytes: 0 })
-    expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ letters: [], more: false })
+    expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0 })
+    expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ envelopes: [], more: false })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ ok: true })
     box.owner()
     expect(box.numbers()).toEqual([4])
@@ -158,13 +158,13 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.machine.wakeAtMs).toBe(START_MS + HOUR_MS)
     box.waits(HOUR_MS)
     expect(box.stored()).toEqual([2])
-    box.took(2)
+    box.ack(2)
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
 
   it('envelope expiry: an expired envelope makes room in the window', () => {
     const box = new Box()
-    box.owner({ letters: 1, bytes: 1 })
+    box.owner({ envelopes: 1, bytes: 1 })
     box.put(1, { ttlMs: HOUR_MS })
     box.put(2)
     expect(box.numbers()).toEqual([1])
@@ -182,27 +182,27 @@ describe('mailbox: pages', () => {
     for (let more = true; more; ) {
       const page = box.machine.page(cursor, 2, box.nowMs)
       if (page === undefined) throw new Error('our own cursor is refused')
-      pages.push(page.letters.map(({ id }) => id[3]))
+      pages.push(page.envelopes.map(({ id }) => id[3]))
       ;({ cursor, more } = page)
     }
     expect(pages).toEqual([[1, 2], [3, 4], [5]])
     expect(box.stored()).toEqual([1, 2, 3, 4, 5])
     box.put(6)
-    expect(box.machine.page(cursor, 2, box.nowMs)?.letters.map(({ id }) => id[3])).toEqual([6])
+    expect(box.machine.page(cursor, 2, box.nowMs)?.envelopes.map(({ id }) => id[3])).toEqual([6])
   })
 
   it('mailbox page: has one mebibyte at most, and at least one envelope', () => {
     const box = new Box(UNPACED)
     for (const n of [1, 2, 3, 4, 5]) box.put(n, { bytes: 256 * KIB })
     expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ more: true })
-    expect(box.machine.page(undefined, 10, box.nowMs)?.letters.length).toBe(4)
+    expect(box.machine.page(undefined, 10, box.nowMs)?.envelopes.length).toBe(4)
   })
 
   it('mailbox page: has 1 to 100 envelopes, for any requested limit', () => {
     const box = new Box(UNPACED)
     for (let n = 1; n <= 120; n++) box.put(n)
     const lengths = [-1, 0, 1.5, 1e9].map((limit) => box.machine.page(undefined, limit, box.nowMs))
-    expect(lengths.map((page) => page?.letters.length)).toEqual([1, 1, 1, 100])
+    expect(lengths.map((page) => page?.envelopes.length)).toEqual([1, 1, 1, 100])
   })
 
   it('mailbox page: an invalid cursor is refused', () => {
@@ -210,7 +210,7 @@ describe('mailbox: pages', () => {
     for (const length of [0, 1, 33, 35])
       expect(box.machine.page(new Uint8Array(length), 1, 0)).toBeUndefined()
     expect(box.machine.page(new Uint8Array(34).fill(9), 1, 0)).toBeUndefined()
-    expect(box.machine.page(new Uint8Array(34), 1, 0)).toMatchObject({ letters: [], more: false })
+    expect(box.machine.page(new Uint8Array(34), 1, 0)).toMatchObject({ envelopes: [], more: false })
   })
 })
 

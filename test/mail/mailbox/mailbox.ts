@@ -22,12 +22,12 @@ export const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
 /** A minute past the hour, so that rounding is visible. */
 export const START_MS = 490_000 * HOUR_MS + 60_000
-export const WIDE: Window = { letters: 1_024, bytes: 4 * KIB * KIB }
+export const WIDE: Window = { envelopes: 1_024, bytes: 4 * KIB * KIB }
 
 export const FREE = { perSecond: 1e9, burst: 1e12 }
 /** No rate limits, for tests of anything else. */
 export const UNPACED = {
-  rates: { contact: { letters: FREE, bytes: FREE }, stranger: { letters: FREE, bytes: FREE } },
+  rates: { contact: { envelopes: FREE, bytes: FREE }, stranger: { envelopes: FREE, bytes: FREE } },
 }
 
 /** A store in memory that counts its calls. Those in `failing` throw. */
@@ -40,9 +40,9 @@ export class FailingStore implements EnvelopeStore {
     return this.#store.heads()
   }
 
-  insert(letters: readonly StoredEnvelope[]): void {
+  insert(envelopes: readonly StoredEnvelope[]): void {
     this.#called('insert')
-    this.#store.insert(letters)
+    this.#store.insert(envelopes)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
@@ -101,7 +101,7 @@ export class Box {
   readonly #config: MailboxConfig
   machine: MailboxMachine<number>
   /** Envelopes that were pushed to the owner since the last call of `came`. */
-  #pushed: { letter: StoredEnvelope; cursor: Uint8Array }[] = []
+  #pushed: { stored: StoredEnvelope; cursor: Uint8Array }[] = []
   /** The state that is stored with the owner's socket. Undefined if there is no socket. */
   state: Uint8Array | undefined
   failures: unknown[] = []
@@ -121,12 +121,12 @@ export class Box {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind === 'push') {
-        if (effect.letter.expiresAtMs <= this.nowMs) throw new Error('what has ended is pushed')
+        if (effect.stored.expiresAtMs <= this.nowMs) throw new Error('what has ended is pushed')
         // Copies the cursor like a socket does, because its buffer may be used again.
-        this.#pushed.push({ letter: effect.letter, cursor: effect.cursor.slice() })
+        this.#pushed.push({ stored: effect.stored, cursor: effect.cursor.slice() })
       } else if (effect.kind === 'remember') this.state = effect.state.slice()
       else if (effect.kind === 'storeFailed') this.failures.push(effect.error)
-      else if (effect.kind === 'taken') this.taken += effect.letters
+      else if (effect.kind === 'taken') this.taken += effect.envelopes
     }
     return effects
   }
@@ -156,7 +156,7 @@ export class Box {
   }
 
   /** Returns the envelopes that were pushed since the last call. */
-  came(): { letter: StoredEnvelope; cursor: Uint8Array }[] {
+  came(): { stored: StoredEnvelope; cursor: Uint8Array }[] {
     const pushed = this.#pushed
     this.#pushed = []
     return pushed
@@ -164,11 +164,11 @@ export class Box {
 
   /** Like `came`, but returns the numbers of the envelopes. */
   numbers(): number[] {
-    return this.came().map(({ letter }) => numberOf(letter.id))
+    return this.came().map(({ stored }) => numberOf(stored.id))
   }
 
-  took(...numbers: readonly number[]): void {
-    this.tell({ kind: 'took', ids: numbers.map(idOf) })
+  ack(...numbers: readonly number[]): void {
+    this.tell({ kind: 'ack', ids: numbers.map(idOf) })
   }
 
   /** Evicts the object and starts it again. The owner's socket stays. */

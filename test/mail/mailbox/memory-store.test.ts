@@ -5,7 +5,7 @@ import { type Stores, storeCompliance } from './store-compliance.ts'
 
 storeCompliance('in memory', (test) => {
   const stores: Stores = {
-    letters: new MemoryEnvelopeStore(),
+    envelopes: new MemoryEnvelopeStore(),
     owner: new MemoryOwnerStore(),
     again: () => stores,
   }

@@ -13,33 +13,33 @@ import type {
 } from '../../../protocol/mail/mailbox/types.ts'
 
 export class MemoryEnvelopeStore implements EnvelopeStore {
-  readonly #letters = new Map<string, StoredEnvelope>()
+  readonly #envelopes = new Map<string, StoredEnvelope>()
   readonly #seqs = new Set<number>()
   #counts: MailCounts | undefined
 
   heads(): Iterable<EnvelopeHead> {
-    const heads = [...this.#letters.values()].map(({ envelope: _, ...head }) => head)
+    const heads = [...this.#envelopes.values()].map(({ envelope: _, ...head }) => head)
     return heads.sort((a, b) => a.seq - b.seq)
   }
 
-  insert(letters: readonly StoredEnvelope[]): void {
-    const [ids, seqs] = [letters.map(({ id }) => keyOf(id)), letters.map(({ seq }) => seq)]
+  insert(envelopes: readonly StoredEnvelope[]): void {
+    const [ids, seqs] = [envelopes.map(({ id }) => keyOf(id)), envelopes.map(({ seq }) => seq)]
     const isTwice = new Set(ids).size < ids.length || new Set(seqs).size < seqs.length
-    if (isTwice || ids.some((id) => this.#letters.has(id)) || seqs.some((seq) => this.#seqs.has(seq)))
-      throw new Error('a letter is there already')
-    for (const letter of letters) {
-      const [id, envelope] = [letter.id.slice(), letter.envelope.slice()]
-      this.#letters.set(keyOf(id), { ...letter, id, envelope })
-      this.#seqs.add(letter.seq)
+    if (isTwice || ids.some((id) => this.#envelopes.has(id)) || seqs.some((seq) => this.#seqs.has(seq)))
+      throw new Error('an envelope with this seq is already stored')
+    for (const stored of envelopes) {
+      const [id, envelope] = [stored.id.slice(), stored.envelope.slice()]
+      this.#envelopes.set(keyOf(id), { ...stored, id, envelope })
+      this.#seqs.add(stored.seq)
     }
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
     if (heads.length > 0) this.#counts = counts
     for (const { id } of heads) {
-      const letter = this.#letters.get(keyOf(id))
-      if (letter !== undefined) this.#seqs.delete(letter.seq)
-      this.#letters.delete(keyOf(id))
+      const stored = this.#envelopes.get(keyOf(id))
+      if (stored !== undefined) this.#seqs.delete(stored.seq)
+      this.#envelopes.delete(keyOf(id))
     }
   }
 
@@ -48,7 +48,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   }
 
   envelope({ id }: EnvelopeHead): Uint8Array | undefined {
-    return this.#letters.get(keyOf(id))?.envelope.slice()
+    return this.#envelopes.get(keyOf(id))?.envelope.slice()
   }
 }
 
@@ -84,7 +84,8 @@ export class MemoryOwnerStore implements OwnerStore {
   }
 
   publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void {
-    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length) throw new Error('a prekey is there twice')
+    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length)
+      throw new Error('duplicate one-time prekey')
     this.#before = this.#newest
     const copies = oneTime.map(({ id, bytes }) => ({ id, bytes: bytes.slice() }))
     this.#newest = { head: head.slice(), oneTime: copies }

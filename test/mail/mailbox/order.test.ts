@@ -17,12 +17,12 @@ const shares = (served: readonly Priority[]) =>
 /** Returns the priorities of the next `count` envelopes, pushed through a window of this size. */
 function pushedWith(box: Box, window: number, count: number): Priority[] {
   const served: Priority[] = []
-  box.owner({ letters: window, bytes: 1 << 22 })
+  box.owner({ envelopes: window, bytes: 1 << 22 })
   while (served.length < count) {
     const came = box.came()
     if (came.length === 0) throw new Error('nothing comes any more')
-    served.push(...came.map(({ letter }) => letter.priority))
-    box.tell({ kind: 'took', ids: came.map(({ letter }) => letter.id) })
+    served.push(...came.map(({ stored }) => stored.priority))
+    box.tell({ kind: 'ack', ids: came.map(({ stored }) => stored.id) })
   }
   return served.slice(0, count)
 }
@@ -32,8 +32,8 @@ function pagedBy(box: Box, limit: number, count: number): Priority[] {
   let cursor: Uint8Array | undefined
   while (served.length < count) {
     const page = box.machine.page(cursor, limit, box.nowMs)
-    if (page === undefined || page.letters.length === 0) throw new Error('nothing comes any more')
-    served.push(...page.letters.map(({ priority }) => priority))
+    if (page === undefined || page.envelopes.length === 0) throw new Error('nothing comes any more')
+    served.push(...page.envelopes.map(({ priority }) => priority))
     cursor = page.cursor
   }
   return served.slice(0, count)
@@ -55,14 +55,14 @@ describe('mailbox order: weights of 4 : 2 : 1 : 0.5 between priorities', () => {
   it('mailbox order: follows the weights if the mailbox sleeps in between', () => {
     const box = new Box(UNPACED)
     fill(box, 100)
-    box.owner({ letters: 1, bytes: 1 << 22 })
+    box.owner({ envelopes: 1, bytes: 1 << 22 })
     const served: Priority[] = []
     while (served.length < 150) {
       const [next] = box.came()
       if (next === undefined) throw new Error('nothing comes any more')
-      served.push(next.letter.priority)
+      served.push(next.stored.priority)
       box.sleeps()
-      box.tell({ kind: 'took', ids: [next.letter.id] })
+      box.tell({ kind: 'ack', ids: [next.stored.id] })
     }
     expect(shares(served)).toEqual([80, 40, 20, 10])
   })
@@ -73,14 +73,14 @@ describe('mailbox order: critical envelopes without end', () => {
     const box = new Box(UNPACED)
     box.put(1, { priority: 'low' })
     for (let n = 2; n < 20; n++) box.put(n, { priority: 'critical' })
-    box.owner({ letters: window, bytes: 1 << 22 })
+    box.owner({ envelopes: window, bytes: 1 << 22 })
     const served: number[] = []
     for (let n = 20; !served.includes(1); n++) {
       if (served.length > 20) throw new Error('the low one starves')
       const came = box.numbers()
       served.push(...came)
       box.put(n, { priority: 'critical' })
-      box.took(...came)
+      box.ack(...came)
     }
   })
 
@@ -92,7 +92,7 @@ describe('mailbox order: critical envelopes without end', () => {
       if (n > 20) throw new Error('the low one starves')
       box.put(n, { priority: 'critical' })
       const page = box.machine.page(cursor, 1, box.nowMs)
-      if (page?.letters[0]?.priority === 'low') break
+      if (page?.envelopes[0]?.priority === 'low') break
       cursor = page?.cursor
     }
   })
@@ -110,11 +110,11 @@ describe('mailbox order: random events', () => {
       fc.property(steps, fc.integer({ min: 1, max: 4 }), (steps, window) => {
         const box = new Box(UNPACED)
         const queue = new PriorityQueue<{ priority: Priority; n: number }>()
-        box.owner({ letters: window, bytes: 1 << 22 })
+        box.owner({ envelopes: window, bytes: 1 << 22 })
         const underWay: number[] = []
         for (const [n, step] of steps.entries()) {
           if (step === 'sleep') box.sleeps()
-          else if (step === 'take') box.took(...underWay.splice(0, 1))
+          else if (step === 'take') box.ack(...underWay.splice(0, 1))
           else {
             box.put(n, { priority: step })
             queue.push({ priority: step, n })
@@ -134,14 +134,14 @@ describe('mailbox order: random events', () => {
       fc.property(steps, (steps) => {
         const box = new Box(UNPACED)
         const last: Partial<Record<Priority, number>> = {}
-        box.owner({ letters: 2, bytes: 1 << 22 })
+        box.owner({ envelopes: 2, bytes: 1 << 22 })
         for (const [n, step] of steps.entries()) {
           const came = box.came()
-          for (const { letter } of came) {
-            expect(numberOf(letter.id)).toBeGreaterThan(last[letter.priority] ?? -1)
-            last[letter.priority] = numberOf(letter.id)
+          for (const { stored } of came) {
+            expect(numberOf(stored.id)).toBeGreaterThan(last[stored.priority] ?? -1)
+            last[stored.priority] = numberOf(stored.id)
           }
-          if (step === 'take') box.tell({ kind: 'took', ids: came.map(({ letter }) => letter.id) })
+          if (step === 'take') box.tell({ kind: 'ack', ids: came.map(({ stored }) => stored.id) })
           else if (step === 'sleep') box.sleeps()
           else box.put(n, { priority: step })
         }

@@ -13,50 +13,50 @@ describe("owner's socket", () => {
     box.owner()
     box.put(2, { bytes: 64 * KIB })
     const came = box.came()
-    expect(came.map(({ letter }) => letter.envelope.length)).toEqual([4 * KIB, 64 * KIB])
+    expect(came.map(({ stored }) => stored.envelope.length)).toEqual([4 * KIB, 64 * KIB])
     expect(box.store.calls.envelope).toBe(1) // a new envelope is not read from the store
   })
 
   it("owner's socket: gets a window of envelopes, and more after acknowledgements", () => {
     const box = new Box()
-    box.owner({ letters: 2, bytes: 1 << 20 })
+    box.owner({ envelopes: 2, bytes: 1 << 20 })
     for (const n of [1, 2, 3, 4, 5]) box.put(n)
     expect(box.numbers()).toEqual([1, 2])
-    box.took(2)
+    box.ack(2)
     expect(box.numbers()).toEqual([3])
-    box.took(1, 3)
+    box.ack(1, 3)
     expect(box.numbers()).toEqual([4, 5])
     expect(box.stored()).toEqual([4, 5])
   })
 
   it("owner's socket: gets a window of bytes, and a larger envelope alone", () => {
     const box = new Box()
-    box.owner({ letters: 10, bytes: 20 * KIB })
+    box.owner({ envelopes: 10, bytes: 20 * KIB })
     box.put(1, { bytes: 16 * KIB })
     box.put(2, { bytes: 4 * KIB })
     box.put(3, { bytes: 64 * KIB })
     box.put(4, { bytes: 4 * KIB })
     expect(box.numbers()).toEqual([1, 2])
-    box.took(1)
+    box.ack(1)
     expect(box.numbers()).toEqual([])
-    box.took(2)
+    box.ack(2)
     expect(box.numbers()).toEqual([3])
-    box.took(3)
+    box.ack(3)
     expect(box.numbers()).toEqual([4])
   })
 
   it("owner's socket: gets nothing with an empty window, and can read pages", () => {
     const box = new Box()
-    box.owner({ letters: 0, bytes: 0 })
+    box.owner({ envelopes: 0, bytes: 0 })
     box.put(1)
     expect(box.numbers()).toEqual([])
-    expect(box.machine.page(undefined, 1, box.nowMs)?.letters.length).toBe(1)
+    expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes.length).toBe(1)
   })
 
   it("owner's socket: the window has a maximum", () => {
     const box = new Box(UNPACED)
     for (let n = 1; n <= 1_100; n++) box.put(n)
-    box.owner({ letters: 2 ** 32 - 1, bytes: 2 ** 32 - 1 })
+    box.owner({ envelopes: 2 ** 32 - 1, bytes: 2 ** 32 - 1 })
     expect(box.numbers().length).toBe(1_024)
   })
 
@@ -65,8 +65,8 @@ describe("owner's socket", () => {
     box.put(1)
     box.owner()
     box.put(2)
-    box.took(77, 1, 1, 78)
-    box.took(1)
+    box.ack(77, 1, 1, 78)
+    box.ack(1)
     box.tell({ kind: 'wake' })
     expect(box.numbers()).toEqual([1, 2])
     expect(box.taken).toBe(1)
@@ -85,12 +85,12 @@ describe('owner that reconnects', () => {
   it('reconnecting owner: with its cursor, gets only what was not sent before', () => {
     const box = new Box()
     for (const n of [1, 2, 3]) box.put(n)
-    box.owner({ letters: 2, bytes: 1 << 20 })
+    box.owner({ envelopes: 2, bytes: 1 << 20 })
     const cursor = box.came().at(-1)?.cursor
     box.ownerLost()
-    box.owner({ letters: 2, bytes: 1 << 20 }, cursor)
+    box.owner({ envelopes: 2, bytes: 1 << 20 }, cursor)
     expect(box.numbers()).toEqual([])
-    box.took(1)
+    box.ack(1)
     expect(box.numbers()).toEqual([3])
   })
 
@@ -120,7 +120,7 @@ describe('owner that reconnects', () => {
     for (const n of [1, 2, 3]) box.put(n)
     box.owner()
     const cursor = box.came().at(-1)?.cursor
-    box.took(1, 2, 3)
+    box.ack(1, 2, 3)
     box.dies()
     for (const n of [4, 5, 6, 7]) box.put(n)
     box.owner(WIDE, cursor)
@@ -133,23 +133,23 @@ describe('owner that reconnects', () => {
     const first = lives()
     first.receive({ kind: 'puts', puts: [putOf(1), putOf(2)] }, START_MS)
     const cursor = first.page(undefined, 2, START_MS)?.cursor
-    first.receive({ kind: 'took', ids: [idOf(1), idOf(2)] }, START_MS)
+    first.receive({ kind: 'ack', ids: [idOf(1), idOf(2)] }, START_MS)
     const second = lives()
     second.receive({ kind: 'puts', puts: [putOf(3)] }, START_MS)
-    expect(second.page(cursor, 2, START_MS)?.letters.length).toBe(1)
+    expect(second.page(cursor, 2, START_MS)?.envelopes.length).toBe(1)
   })
 })
 
 describe('sleeping mailbox', () => {
   it('sleeping mailbox: the window continues as before, and new envelopes are pushed', () => {
     const box = new Box()
-    box.owner({ letters: 3, bytes: 1 << 20 })
+    box.owner({ envelopes: 3, bytes: 1 << 20 })
     for (const n of [1, 2]) box.put(n)
     box.sleeps()
     for (const n of [3, 4]) box.put(n)
     expect(box.numbers()).toEqual([1, 2, 3])
     box.sleeps()
-    box.took(1)
+    box.ack(1)
     expect(box.numbers()).toEqual([4])
   })
 
@@ -157,7 +157,7 @@ describe('sleeping mailbox', () => {
     const box = new Box()
     box.owner()
     for (const n of [1, 2, 3]) box.put(n)
-    box.took(1, 2, 3)
+    box.ack(1, 2, 3)
     box.sleeps()
     for (const n of [4, 5]) box.put(n)
     box.sleeps()
@@ -169,7 +169,7 @@ describe('sleeping mailbox', () => {
     const box = new Box()
     box.owner()
     for (const n of [1, 2, 3]) box.put(n)
-    box.took(1, 2, 3)
+    box.ack(1, 2, 3)
     const { state } = box
     box.state = undefined
     box.sleeps()

@@ -19,10 +19,10 @@ const STEPS = {
   put,
   again: fc.record({ kind: fc.constant('again'), which: fc.nat() }),
   /** Acknowledges every `of`-th envelope that the owner has, beginning at `rest`. */
-  took: fc.record({ kind: fc.constant('took'), of: fc.integer({ min: 1, max: 3 }), rest: fc.nat(2) }),
+  ack: fc.record({ kind: fc.constant('ack'), of: fc.integer({ min: 1, max: 3 }), rest: fc.nat(2) }),
   comes: fc.record({
     kind: fc.constant('comes'),
-    letters: fc.integer({ min: 1, max: 4 }),
+    envelopes: fc.integer({ min: 1, max: 4 }),
     bytes: fc.constantFrom(KIB, 20 * KIB, 1_024 * KIB),
     /** Which of the owner's earlier cursors it uses. Undefined: no cursor. */
     cursor: fc.oneof(fc.constant(undefined), fc.constant(0), fc.nat()),
@@ -49,7 +49,7 @@ const { fails: _, works: __, ...WELL } = STEPS
 const weighted = (steps: Partial<typeof STEPS>) =>
   fc.oneof(
     ...Object.entries(steps).map(([kind, arbitrary]) => ({
-      weight: kind === 'put' || kind === 'took' ? 4 : 1,
+      weight: kind === 'put' || kind === 'ack' ? 4 : 1,
       arbitrary: arbitrary as fc.Arbitrary<Step>,
     })),
   )
@@ -70,7 +70,7 @@ class Story {
   /** Envelopes that were pushed on this socket. */
   underWay = new Set<number>()
   pushedHere = new Set<number>()
-  window = { letters: 0, bytes: 0 }
+  window = { envelopes: 0, bytes: 0 }
   faulty = false
   #next = 1
 
@@ -80,7 +80,7 @@ class Story {
         return this.#put(step)
       case 'again':
         return this.#again(step.which)
-      case 'took': {
+      case 'ack': {
         const mine = [...this.held].filter((_, at) => at % step.of === step.rest % step.of)
         return this.takes(mine)
       }
@@ -128,12 +128,12 @@ class Story {
   }
 
   takes(numbers: readonly number[]): void {
-    this.box.took(...numbers)
+    this.box.ack(...numbers)
     const left = new Set(this.box.stored())
     for (const n of numbers) if (!left.has(n)) this.takenAway.add(n)
   }
 
-  comes(window: { letters: number; bytes: number }, cursor: Uint8Array | undefined): void {
+  comes(window: { envelopes: number; bytes: number }, cursor: Uint8Array | undefined): void {
     this.#socketIsGone()
     this.window = window
     this.box.owner(window, cursor)
@@ -152,7 +152,7 @@ class Story {
     if (afresh) this.pageCursor = undefined
     const page = this.box.machine.page(this.pageCursor, limit, this.box.nowMs)
     if (page === undefined) throw new Error('our own cursor is refused')
-    for (const { id, expiresAtMs } of page.letters) {
+    for (const { id, expiresAtMs } of page.envelopes) {
       expect(expiresAtMs).toBeGreaterThan(this.box.nowMs)
       this.held.add(numberOf(id))
     }
@@ -162,13 +162,13 @@ class Story {
 
   #socketIsGone(): void {
     this.pushedHere.clear()
-    this.window = { letters: 0, bytes: 0 }
+    this.window = { envelopes: 0, bytes: 0 }
   }
 
   /** Reads the owner's socket, and checks that the mailbox respects the window. */
   listen(): void {
-    for (const { letter, cursor } of this.box.came()) {
-      const n = numberOf(letter.id)
+    for (const { stored, cursor } of this.box.came()) {
+      const n = numberOf(stored.id)
       if (!this.faulty) expect(this.pushedHere.has(n)).toBe(false)
       this.pushedHere.add(n)
       this.held.add(n)
@@ -180,7 +180,7 @@ class Story {
       const head = stored.get(n)
       return head !== undefined && head.expiresAtMs > this.box.nowMs ? [head] : []
     })
-    expect(underWay.length).toBeLessThanOrEqual(this.window.letters)
+    expect(underWay.length).toBeLessThanOrEqual(this.window.envelopes)
     const bytes = underWay.reduce((sum, each) => sum + each.bytes, 0)
     expect(bytes <= this.window.bytes || underWay.length === 1 || underWay.length === 0).toBe(true)
   }
@@ -190,10 +190,10 @@ class Story {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
       if (this.takenAway.has(n)) expect(stored.has(n)).toBe(false)
-      else if (endMs > this.box.nowMs) expect(stored.has(n), `letter ${n} is kept`).toBe(true)
+      else if (endMs > this.box.nowMs) expect(stored.has(n), `envelope ${n} is kept`).toBe(true)
     }
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
-    expect(this.box.machine.stats(this.box.nowMs).letters).toBe(alive.length)
+    expect(this.box.machine.stats(this.box.nowMs).envelopes).toBe(alive.length)
     for (const [n] of alive) expect(this.box.machine.has(idOf(n), this.box.nowMs)).toBe(true)
   }
 
@@ -214,7 +214,7 @@ class Story {
   /** Invariant 3: an owner that acknowledges all it receives gets every envelope, and the store is empty then. */
   settle(): void {
     this.box.store.failing.clear()
-    if (this.window.letters === 0) this.comes({ letters: 2, bytes: KIB }, this.cursors.at(-1))
+    if (this.window.envelopes === 0) this.comes({ envelopes: 2, bytes: KIB }, this.cursors.at(-1))
     this.box.waits(5_000) // the pause after a failure is over
     for (let rounds = 0; ; rounds++) {
       this.listen()
@@ -224,7 +224,7 @@ class Story {
       this.takes(mine)
     }
     this.box.waits(0)
-    expect(this.box.stored(), 'letters that the owner was never told of').toEqual([])
+    expect(this.box.stored(), 'envelopes that the owner was never told of').toEqual([])
   }
 }
 
@@ -255,11 +255,11 @@ describe('mailbox: random events', () => {
   })
 
   it('mailbox: a sleep at any moment changes nothing for the owner', () => {
-    const steps = script({ put: STEPS.put, took: STEPS.took, waits: STEPS.waits, goes: STEPS.goes })
+    const steps = script({ put: STEPS.put, ack: STEPS.ack, waits: STEPS.waits, goes: STEPS.goes })
     fc.assert(
       fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, sleeps) => {
         const [awake, sleepy] = [new Story(), new Story()]
-        for (const each of [awake, sleepy]) each.comes({ letters: 3, bytes: 64 * KIB }, undefined)
+        for (const each of [awake, sleepy]) each.comes({ envelopes: 3, bytes: 64 * KIB }, undefined)
         for (const [at, step] of steps.entries()) {
           if (sleeps[at] !== false) sleepy.box.sleeps()
           for (const each of [awake, sleepy]) {
@@ -276,30 +276,30 @@ describe('mailbox: random events', () => {
   })
 
   it('mailbox: its pages have each envelope exactly once, though others come and go', () => {
-    const letters = fc.array(priority, { minLength: 1, maxLength: 30 })
+    const envelopes = fc.array(priority, { minLength: 1, maxLength: 30 })
     const between = fc.array(fc.oneof(priority, fc.constant('take')), { maxLength: 30 })
     fc.assert(
-      fc.property(letters, between, fc.integer({ min: 1, max: 5 }), (letters, between, limit) => {
+      fc.property(envelopes, between, fc.integer({ min: 1, max: 5 }), (envelopes, between, limit) => {
         const box = new Box(UNPACED)
-        for (const [n, priority] of letters.entries()) box.put(n, { priority })
+        for (const [n, priority] of envelopes.entries()) box.put(n, { priority })
         const read: number[] = []
         const taken = new Set<number>()
         let cursor: Uint8Array | undefined
         for (let at = 0; ; at++) {
           const page = box.machine.page(cursor, limit, box.nowMs)
           if (page === undefined) throw new Error('our own cursor is refused')
-          read.push(...page.letters.map(({ id }) => numberOf(id)))
+          read.push(...page.envelopes.map(({ id }) => numberOf(id)))
           cursor = page.cursor
           if (!page.more && at >= between.length) break
           const next = between[at]
           if (next === 'take') {
-            box.took(at)
+            box.ack(at)
             taken.add(at)
           } else if (next !== undefined) box.put(1_000 + at, { priority: next })
         }
         expect(new Set(read).size).toBe(read.length)
         for (const n of box.stored()) expect(read).toContain(n)
-        for (const n of letters.keys()) if (!taken.has(n)) expect(read).toContain(n)
+        for (const n of envelopes.keys()) if (!taken.has(n)) expect(read).toContain(n)
       }),
       { numRuns: 300 },
     )

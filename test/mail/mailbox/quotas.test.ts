@@ -28,7 +28,7 @@ describe('mailbox quota', () => {
     ['normal', 750],
     ['low', 500],
   ] as const)('mailbox quota: %s envelopes fill it up to %i of 1,000', (priority, most) => {
-    const box = new Box({ ...UNPACED, lettersMax: 1_000 })
+    const box = new Box({ ...UNPACED, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority })).toEqual({ kept: most, why: 'over-quota' })
     const moreUrgent = PRIORITIES[PRIORITIES.indexOf(priority) - 1]
     if (moreUrgent !== undefined) expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
@@ -51,7 +51,7 @@ describe('mailbox quota', () => {
   })
 
   it('mailbox quota: unknown senders fill a quarter at most, with any priority, and contacts get through', () => {
-    const box = new Box({ ...UNPACED, lettersMax: 1_000 })
+    const box = new Box({ ...UNPACED, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority: 'critical', sender: 'stranger' })).toEqual({
       kept: 250,
       why: 'over-quota',
@@ -59,59 +59,59 @@ describe('mailbox quota', () => {
     expect(flood(box, 5_000, { priority: 'normal' }).kept).toBe(500)
     expect(flood(box, 6_000, { priority: 'high' }).kept).toBe(150)
     expect(flood(box, 7_000, { priority: 'critical' }).kept).toBe(100)
-    expect(box.machine.stats(box.nowMs).letters).toBe(1_000)
+    expect(box.machine.stats(box.nowMs).envelopes).toBe(1_000)
   })
 
   it('mailbox quota: a full mailbox names a retry time, deletes nothing, and has room again after acknowledgements', () => {
-    const box = new Box({ ...UNPACED, lettersMax: 10 })
+    const box = new Box({ ...UNPACED, envelopesMax: 10 })
     for (let n = 1; n <= 10; n++) box.put(n, { priority: 'critical' })
     const refusal = box.put(11, { priority: 'critical' })
     expect(refusal).toMatchObject({ ok: false, reason: 'over-quota' })
     expect(!refusal.ok && refusal.retryAfterMs).toBeGreaterThan(0)
     expect(box.stored().length).toBe(10)
     expect(box.put(3, { priority: 'critical' })).toMatchObject({ ok: true, known: true })
-    box.took(1, 2)
+    box.ack(1, 2)
     expect(box.put(11, { priority: 'critical' })).toMatchObject({ ok: true })
   })
 
   it('mailbox quota: urgent envelopes do not use the share of lower priorities while there is room', () => {
-    const box = new Box({ ...UNPACED, lettersMax: 10 })
+    const box = new Box({ ...UNPACED, envelopesMax: 10 })
     for (let n = 1; n <= 6; n++) box.put(n, { priority: 'critical' })
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
   })
 
   it('mailbox quota: counts envelopes that arrive together', () => {
-    const box = new Box({ ...UNPACED, lettersMax: 4 })
+    const box = new Box({ ...UNPACED, envelopesMax: 4 })
     const put = (n: number) => ({ ...putWith(n), priority: 'low' as const })
     expect(box.puts([put(1), put(2), put(3), put(1)]).map(reasonOf)).toEqual(['ok', 'ok', 'over-quota', 'ok'])
   })
 
   it('mailbox quota: neither the total nor any share is exceeded, in any order', () => {
-    const letter = fc.record({
+    const stored = fc.record({
       priority: fc.constantFrom(...PRIORITIES),
       sender: fc.constantFrom('contact', 'stranger'),
       bytes: fc.constantFrom(4, 16, 64, 256),
     })
-    const most = { letters: 20, bytes: 1_600 }
+    const most = { envelopes: 20, bytes: 1_600 }
     fc.assert(
-      fc.property(fc.array(letter, { maxLength: 80, size: 'max' }), (letters) => {
+      fc.property(fc.array(stored, { maxLength: 80, size: 'max' }), (envelopes) => {
         const usage = new Usage()
-        const kept: typeof letters = []
-        for (const each of letters) {
+        const kept: typeof envelopes = []
+        for (const each of envelopes) {
           if (!usage.hasRoomFor(each, most)) continue
           usage.add(each)
           kept.push(each)
         }
-        const sum = (of: typeof kept, what: 'letters' | 'bytes') =>
+        const sum = (of: typeof kept, what: 'envelopes' | 'bytes') =>
           of.reduce((sum, { bytes }) => sum + (what === 'bytes' ? bytes : 1), 0)
         for (const [at, priority] of PRIORITIES.entries()) {
           const isBelow = ({ sender, priority }: (typeof kept)[number]) =>
             sender === 'stranger' || PRIORITIES.indexOf(priority) >= at
           const below = kept.filter(isBelow)
-          expect(sum(below, 'letters')).toBeLessThanOrEqual(20 * MAILBOX_SHARES[priority])
+          expect(sum(below, 'envelopes')).toBeLessThanOrEqual(20 * MAILBOX_SHARES[priority])
           expect(sum(below, 'bytes')).toBeLessThanOrEqual(1_600 * MAILBOX_SHARES[priority])
         }
-        expect(usage.strangers.letters).toBeLessThanOrEqual(5)
+        expect(usage.strangers.envelopes).toBeLessThanOrEqual(5)
         expect(usage.strangers.bytes).toBeLessThanOrEqual(400)
       }),
     )
@@ -156,8 +156,8 @@ describe('mailbox rate limit', () => {
   it('mailbox rate limit: refused and repeated envelopes do not count', () => {
     const two = { perSecond: 0.001, burst: 2 }
     const box = new Box({
-      lettersMax: 4,
-      rates: { ...UNPACED.rates, contact: { letters: two, bytes: FREE } },
+      envelopesMax: 4,
+      rates: { ...UNPACED.rates, contact: { envelopes: two, bytes: FREE } },
     })
     for (let n = 0; n < 5; n++) {
       expect(reasonOf(box.put(1, { priority: 'low' }))).toBe('ok')
@@ -171,7 +171,7 @@ describe('mailbox rate limit', () => {
   })
 
   it('mailbox rate limit: stops a contact that floods the mailbox', () => {
-    const small = new Box({ lettersMax: 100_000 })
+    const small = new Box({ envelopesMax: 100_000 })
     expect(flood(small, 1, {})).toEqual({ kept: 1_000, why: 'rate-limited' })
     const large = new Box({ bytesMax: 2 ** 30 })
     expect(flood(large, 1, { bytes: 256 * KIB })).toEqual({ kept: 64, why: 'rate-limited' })

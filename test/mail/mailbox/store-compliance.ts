@@ -7,7 +7,7 @@ import { type MailCounts, NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/
 import type { EnvelopeStore, OwnerStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
 
 export interface Stores {
-  readonly letters: EnvelopeStore
+  readonly envelopes: EnvelopeStore
   readonly owner: OwnerStore
   /** Returns stores over the same data, as after a restart. */
   again(): Stores
@@ -29,7 +29,7 @@ export function noise(seed: number, length: number): Uint8Array {
   return bytes
 }
 
-export function letterOf(seq: number, fields: Partial<StoredEnvelope> = {}): StoredEnvelope {
+export function storedEnvelopeOf(seq: number, fields: Partial<StoredEnvelope> = {}): StoredEnvelope {
   const envelope = fields.envelope ?? noise(seq, 4 * KIB)
   return {
     seq,
@@ -45,7 +45,7 @@ export function letterOf(seq: number, fields: Partial<StoredEnvelope> = {}): Sto
 }
 
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
-const headsIn = ({ letters }: Stores) => [...letters.heads()]
+const headsIn = ({ envelopes }: Stores) => [...envelopes.heads()]
 const prekeysOf = (from: number, count: number) =>
   Array.from({ length: count }, (_, at) => ({ id: from + at, bytes: noise(from + at, 1_300) }))
 
@@ -54,116 +54,123 @@ type Tests = Readonly<Record<string, (stores: Stores) => void>>
 const LETTERS: Tests = {
   'has none at first': (stores) => {
     expect(headsIn(stores)).toEqual([])
-    expect(stores.letters.envelope(headOf(letterOf(1)))).toBeUndefined()
+    expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
   },
 
   'gives back every field, in a new life too': (stores) => {
-    const letters = [
-      letterOf(1, { priority: 'critical', sender: 'stranger', hour: 0 }),
-      letterOf(2, { priority: 'high', expiresAtMs: 0 }),
-      letterOf(3, { priority: 'normal', expiresAtMs: 2 ** 52 }),
-      letterOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
+    const envelopes = [
+      storedEnvelopeOf(1, { priority: 'critical', sender: 'stranger', hour: 0 }),
+      storedEnvelopeOf(2, { priority: 'high', expiresAtMs: 0 }),
+      storedEnvelopeOf(3, { priority: 'normal', expiresAtMs: 2 ** 52 }),
+      storedEnvelopeOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
     ]
-    stores.letters.insert(letters)
-    for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual(letters.map(headOf))
+    stores.envelopes.insert(envelopes)
+    for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual(envelopes.map(headOf))
   },
 
   'lists heads in order of seq, whatever order they came in': (stores) => {
-    stores.letters.insert([letterOf(7), letterOf(3)])
-    stores.letters.insert([letterOf(100), letterOf(5), letterOf(20)])
+    stores.envelopes.insert([storedEnvelopeOf(7), storedEnvelopeOf(3)])
+    stores.envelopes.insert([storedEnvelopeOf(100), storedEnvelopeOf(5), storedEnvelopeOf(20)])
     for (const each of [stores, stores.again()])
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3, 5, 7, 20, 100])
   },
 
   'keeps envelopes to the byte, up to 256 KiB': (stores) => {
     const sizes = [1, 4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB]
-    const letters = sizes.map((size, at) => letterOf(at + 1, { envelope: noise(at, size) }))
-    stores.letters.insert(letters)
+    const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
+    stores.envelopes.insert(envelopes)
     for (const each of [stores, stores.again()])
-      for (const letter of letters) {
-        const kept = each.letters.envelope(headOf(letter)) ?? new Uint8Array()
-        expect(equalBytes(kept, letter.envelope), `${letter.bytes} bytes`).toBe(true) // toEqual takes a second
+      for (const item of envelopes) {
+        const kept = each.envelopes.envelope(headOf(item)) ?? new Uint8Array()
+        expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true) // toEqual takes a second
       }
   },
 
   'keeps more at once than one value of a database may hold': (stores) => {
-    const letters = Array.from({ length: 20 }, (_, at) =>
-      letterOf(at + 1, { envelope: noise(at, 256 * KIB) }),
+    const envelopes = Array.from({ length: 20 }, (_, at) =>
+      storedEnvelopeOf(at + 1, { envelope: noise(at, 256 * KIB) }),
     )
-    stores.letters.insert(letters)
-    expect(headsIn(stores)).toEqual(letters.map(headOf))
-    for (const letter of letters) {
-      const kept = stores.letters.envelope(headOf(letter)) ?? new Uint8Array()
-      expect(equalBytes(kept, letter.envelope), `letter ${letter.seq}`).toBe(true)
+    stores.envelopes.insert(envelopes)
+    expect(headsIn(stores)).toEqual(envelopes.map(headOf))
+    for (const item of envelopes) {
+      const kept = stores.envelopes.envelope(headOf(item)) ?? new Uint8Array()
+      expect(equalBytes(kept, item.envelope), `envelope ${item.seq}`).toBe(true)
     }
   },
 
   'keeps what an envelope was, whatever its buffer is used for later': (stores) => {
     const message = noise(9, 4 * KIB + 60)
-    const letter = letterOf(1, { envelope: message.subarray(60), id: message.subarray(0, 16) })
-    const [id, envelope] = [letter.id.slice(), letter.envelope.slice()]
-    stores.letters.insert([letter])
+    const item = storedEnvelopeOf(1, { envelope: message.subarray(60), id: message.subarray(0, 16) })
+    const [id, envelope] = [item.id.slice(), item.envelope.slice()]
+    stores.envelopes.insert([item])
     message.fill(0)
     expect(headsIn(stores).map((head) => head.id)).toEqual([id])
-    expect(stores.letters.envelope({ ...headOf(letter), id })).toEqual(envelope)
+    expect(stores.envelopes.envelope({ ...headOf(item), id })).toEqual(envelope)
   },
 
   'removes those it is told, and no others, for good': (stores) => {
-    const letters = [1, 2, 3, 4, 5].map((seq) => letterOf(seq))
-    stores.letters.insert(letters)
-    const gone = [letters[3], letters[0]].filter((letter) => letter !== undefined).map(headOf)
-    stores.letters.remove(gone, NO_MAIL_COUNTS)
+    const envelopes = [1, 2, 3, 4, 5].map((seq) => storedEnvelopeOf(seq))
+    stores.envelopes.insert(envelopes)
+    const gone = [envelopes[3], envelopes[0]].filter((item) => item !== undefined).map(headOf)
+    stores.envelopes.remove(gone, NO_MAIL_COUNTS)
     for (const each of [stores, stores.again()]) {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([2, 3, 5])
-      expect(each.letters.envelope(headOf(letterOf(1)))).toBeUndefined()
-      expect(each.letters.envelope(headOf(letterOf(2)))).toEqual(letterOf(2).envelope)
+      expect(each.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
+      expect(each.envelopes.envelope(headOf(storedEnvelopeOf(2)))).toEqual(storedEnvelopeOf(2).envelope)
     }
   },
 
   'removes a thousand at once, and what is not there without a word': (stores) => {
-    const letters = Array.from({ length: 1_024 }, (_, at) => letterOf(at + 1, { envelope: noise(at, 16) }))
-    stores.letters.insert(letters)
-    stores.letters.remove([...letters.map(headOf), headOf(letterOf(5_000))], NO_MAIL_COUNTS)
-    stores.letters.remove(letters.map(headOf), NO_MAIL_COUNTS)
-    stores.letters.remove([], NO_MAIL_COUNTS)
-    stores.letters.insert([])
+    const envelopes = Array.from({ length: 1_024 }, (_, at) =>
+      storedEnvelopeOf(at + 1, { envelope: noise(at, 16) }),
+    )
+    stores.envelopes.insert(envelopes)
+    stores.envelopes.remove([...envelopes.map(headOf), headOf(storedEnvelopeOf(5_000))], NO_MAIL_COUNTS)
+    stores.envelopes.remove(envelopes.map(headOf), NO_MAIL_COUNTS)
+    stores.envelopes.remove([], NO_MAIL_COUNTS)
+    stores.envelopes.insert([])
     expect(headsIn(stores.again())).toEqual([])
   },
 
-  'keeps what was counted when letters were removed, the last of it, in a new life too': (stores) => {
+  'keeps what was counted when envelopes were removed, the last of it, in a new life too': (stores) => {
     const counted = (known: number): MailCounts => ({ ...NO_MAIL_COUNTS, known })
-    expect(stores.letters.counts()).toBeUndefined()
-    stores.letters.insert([letterOf(1), letterOf(2), letterOf(3), letterOf(4)])
-    stores.letters.remove([], counted(9))
-    for (const each of [stores, stores.again()]) expect(each.letters.counts()).toBeUndefined()
-    stores.letters.remove([headOf(letterOf(2))], counted(1))
-    stores.letters.remove([headOf(letterOf(1)), headOf(letterOf(4))], counted(2))
+    expect(stores.envelopes.counts()).toBeUndefined()
+    stores.envelopes.insert([
+      storedEnvelopeOf(1),
+      storedEnvelopeOf(2),
+      storedEnvelopeOf(3),
+      storedEnvelopeOf(4),
+    ])
+    stores.envelopes.remove([], counted(9))
+    for (const each of [stores, stores.again()]) expect(each.envelopes.counts()).toBeUndefined()
+    stores.envelopes.remove([headOf(storedEnvelopeOf(2))], counted(1))
+    stores.envelopes.remove([headOf(storedEnvelopeOf(1)), headOf(storedEnvelopeOf(4))], counted(2))
     for (const each of [stores, stores.again()]) {
-      expect(each.letters.counts()).toEqual(counted(2))
+      expect(each.envelopes.counts()).toEqual(counted(2))
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3])
     }
     // Rows with deleted envelopes are filled again, also after a restart. The counters stay.
     const next = stores.again()
-    next.letters.insert([letterOf(5), letterOf(6), letterOf(7)])
-    next.letters.remove([headOf(letterOf(3))], counted(3))
-    next.letters.insert([letterOf(8)])
+    next.envelopes.insert([storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
+    next.envelopes.remove([headOf(storedEnvelopeOf(3))], counted(3))
+    next.envelopes.insert([storedEnvelopeOf(8)])
     for (const each of [next, stores.again()]) {
-      expect(each.letters.counts()).toEqual(counted(3))
-      expect(headsIn(each)).toEqual([5, 6, 7, 8].map((seq) => headOf(letterOf(seq))))
+      expect(each.envelopes.counts()).toEqual(counted(3))
+      expect(headsIn(each)).toEqual([5, 6, 7, 8].map((seq) => headOf(storedEnvelopeOf(seq))))
       for (const seq of [5, 6, 7, 8])
         expect(
           equalBytes(
-            each.letters.envelope(headOf(letterOf(seq))) ?? new Uint8Array(),
-            letterOf(seq).envelope,
+            each.envelopes.envelope(headOf(storedEnvelopeOf(seq))) ?? new Uint8Array(),
+            storedEnvelopeOf(seq).envelope,
           ),
         ).toBe(true)
     }
   },
 
   'takes an id and a seq again after they are gone': (stores) => {
-    stores.letters.insert([letterOf(1)])
-    stores.letters.remove([headOf(letterOf(1))], NO_MAIL_COUNTS)
-    stores.letters.insert([letterOf(1, { priority: 'low' })])
+    stores.envelopes.insert([storedEnvelopeOf(1)])
+    stores.envelopes.remove([headOf(storedEnvelopeOf(1))], NO_MAIL_COUNTS)
+    stores.envelopes.insert([storedEnvelopeOf(1, { priority: 'low' })])
     expect(headsIn(stores).map(({ priority }) => priority)).toEqual(['low'])
   },
 }
@@ -268,22 +275,30 @@ const OWNERS_THINGS: Tests = {
 
 /** Inserts that a store must refuse after envelope 1. Each of them has envelope 2 too. */
 const REFUSED: Readonly<Record<string, readonly StoredEnvelope[]>> = {
-  'an id that is stored': [letterOf(2), letterOf(3, { id: letterOf(1).id })],
-  'a seq that is stored': [letterOf(2), letterOf(1, { id: letterOf(3).id })],
-  'an id twice': [letterOf(2), letterOf(3), letterOf(4, { id: letterOf(2).id })],
-  'a seq twice': [letterOf(2), letterOf(3), letterOf(2, { id: letterOf(4).id })],
+  'an id that is stored': [storedEnvelopeOf(2), storedEnvelopeOf(3, { id: storedEnvelopeOf(1).id })],
+  'a seq that is stored': [storedEnvelopeOf(2), storedEnvelopeOf(1, { id: storedEnvelopeOf(3).id })],
+  'an id twice': [
+    storedEnvelopeOf(2),
+    storedEnvelopeOf(3),
+    storedEnvelopeOf(4, { id: storedEnvelopeOf(2).id }),
+  ],
+  'a seq twice': [
+    storedEnvelopeOf(2),
+    storedEnvelopeOf(3),
+    storedEnvelopeOf(2, { id: storedEnvelopeOf(4).id }),
+  ],
   'a seq that is stored, behind many bytes': [
-    ...Array.from({ length: 12 }, (_, at) => letterOf(at + 2, { envelope: noise(at, 256 * KIB) })),
-    letterOf(1, { id: letterOf(99).id }),
+    ...Array.from({ length: 12 }, (_, at) => storedEnvelopeOf(at + 2, { envelope: noise(at, 256 * KIB) })),
+    storedEnvelopeOf(1, { id: storedEnvelopeOf(99).id }),
   ],
 }
 
 function keepsNothingOf(refused: readonly StoredEnvelope[], stores: Stores): void {
-  stores.letters.insert([letterOf(1)])
-  expect(() => stores.letters.insert(refused)).toThrow()
-  for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual([headOf(letterOf(1))])
-  expect(stores.letters.envelope(headOf(letterOf(2)))).toBeUndefined()
-  stores.letters.insert([letterOf(2)])
+  stores.envelopes.insert([storedEnvelopeOf(1)])
+  expect(() => stores.envelopes.insert(refused)).toThrow()
+  for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual([headOf(storedEnvelopeOf(1))])
+  expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(2)))).toBeUndefined()
+  stores.envelopes.insert([storedEnvelopeOf(2)])
   expect(headsIn(stores).length).toBe(2)
 }
 
@@ -294,10 +309,10 @@ function keepsNothingOf(refused: readonly StoredEnvelope[], stores: Stores): voi
 export function storeCompliance(name: string, inStores: InStores, { guardsIds = true } = {}): void {
   describe(`mailbox store, ${name}: envelopes`, () => {
     for (const [what, test] of Object.entries(LETTERS)) it(what, () => inStores(test))
-    for (const [what, letters] of Object.entries(REFUSED)) {
+    for (const [what, envelopes] of Object.entries(REFUSED)) {
       if (what.startsWith('an id') && !guardsIds) continue
       it(`mailbox store: refuses ${what}, and keeps nothing of that insert`, () =>
-        inStores((stores) => keepsNothingOf(letters, stores)))
+        inStores((stores) => keepsNothingOf(envelopes, stores)))
     }
   })
 

@@ -32,7 +32,7 @@ export interface Tracked {
   answered: boolean
   delivered: boolean
   /** The run in which its owner first acknowledged it. The envelope may be deleted from then on. */
-  tookInLife: number | undefined
+  ackedInLife: number | undefined
   /** Whether the edge has confirmed the acknowledgement. */
   taken: boolean
 }
@@ -59,7 +59,7 @@ export class Ledger {
     deliveredAgainAfterTaken: 0,
     taken: 0,
   }
-  readonly letters = new Map<string, Tracked>()
+  readonly envelopes = new Map<string, Tracked>()
   readonly #delivered = new Map<string, number>()
   /** For each owner, the envelopes that were answered and not seen yet. */
   readonly #due = new Map<number, Set<Tracked>>()
@@ -71,11 +71,11 @@ export class Ledger {
   // ---- senders ----------------------------------------------------------------------------------------------
 
   write(
-    letter: Pick<Tracked, 'id' | 'owner' | 'line' | 'sequence' | 'priority'>,
+    fields: Pick<Tracked, 'id' | 'owner' | 'line' | 'sequence' | 'priority'>,
     envelope: Uint8Array,
   ): Tracked {
     const tracked: Tracked = {
-      ...letter,
+      ...fields,
       envelope,
       bytes: envelope.length,
       attempts: 0,
@@ -83,30 +83,30 @@ export class Ledger {
       putting: false,
       answered: false,
       delivered: false,
-      tookInLife: undefined,
+      ackedInLife: undefined,
       taken: false,
     }
-    this.letters.set(letter.id, tracked)
+    this.envelopes.set(tracked.id, tracked)
     return tracked
   }
 
-  putting(letter: Tracked): void {
-    letter.attempts++
-    letter.putting = true
+  putting(tracked: Tracked): void {
+    tracked.attempts++
+    tracked.putting = true
     this.counts.attempts++
   }
 
   /** The put was answered, or its answer is lost. */
-  putEnded(letter: Tracked, answer?: { readonly known: boolean }): void {
-    letter.putting = false
-    letter.putUntilLife = this.life
+  putEnded(tracked: Tracked, answer?: { readonly known: boolean }): void {
+    tracked.putting = false
+    tracked.putUntilLife = this.life
     if (answer === undefined) return
-    letter.answered = true
+    tracked.answered = true
     this.counts.answered++
-    if (!letter.delivered) this.#dueTo(letter.owner).add(letter)
+    if (!tracked.delivered) this.#dueTo(tracked.owner).add(tracked)
     if (!answer.known) return
     this.counts.answeredKnown++
-    if (letter.attempts === 1) this.fault(`${named(letter)} was known, and had never been put`)
+    if (tracked.attempts === 1) this.fault(`${named(tracked)} was known, and had never been put`)
   }
 
   // ---- owners -----------------------------------------------------------------------------------------------
@@ -117,38 +117,38 @@ export class Ledger {
     frame: Pick<EnvelopeFrame, 'id' | 'priority' | 'envelope'>,
     reading: Reading,
   ): boolean {
-    const letter = this.letters.get(toBase64url(frame.id))
-    if (letter === undefined) {
-      this.fault(`owner ${owner} got a letter that nobody put`)
+    const tracked = this.envelopes.get(toBase64url(frame.id))
+    if (tracked === undefined) {
+      this.fault(`owner ${owner} got an envelope that nobody put`)
       return false
     }
-    if (letter.owner !== owner) this.fault(`${named(letter)} came to owner ${owner}`)
-    if (letter.priority !== frame.priority) this.fault(`${named(letter)} came as ${frame.priority}`)
-    if (letter.envelope !== undefined && !equalBytes(letter.envelope, frame.envelope))
-      this.fault(`${named(letter)} is not what was put`)
-    if (reading.seen.has(letter.id) && !this.#mayBeNew(letter))
-      this.fault(`${named(letter)} came twice in one reading`)
-    reading.seen.add(letter.id)
-    if (letter.taken) {
-      if (this.#mayBeNew(letter)) this.counts.deliveredAgainAfterTaken++
-      else this.fault(`${named(letter)} came after it was taken`)
+    if (tracked.owner !== owner) this.fault(`${named(tracked)} came to owner ${owner}`)
+    if (tracked.priority !== frame.priority) this.fault(`${named(tracked)} came as ${frame.priority}`)
+    if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope))
+      this.fault(`${named(tracked)} is not what was put`)
+    if (reading.seen.has(tracked.id) && !this.#mayBeNew(tracked))
+      this.fault(`${named(tracked)} came twice in one reading`)
+    reading.seen.add(tracked.id)
+    if (tracked.taken) {
+      if (this.#mayBeNew(tracked)) this.counts.deliveredAgainAfterTaken++
+      else this.fault(`${named(tracked)} came after it was taken`)
     }
-    if (letter.delivered) {
+    if (tracked.delivered) {
       this.counts.deliveredAgain++
       return false
     }
-    this.#first(letter)
+    this.#first(tracked)
     return true
   }
 
-  #first(letter: Tracked): void {
-    letter.delivered = true
-    this.#dueTo(letter.owner).delete(letter)
+  #first(tracked: Tracked): void {
+    tracked.delivered = true
+    this.#dueTo(tracked.owner).delete(tracked)
     this.counts.delivered++
-    const expected = this.#delivered.get(letter.line) ?? 0
-    if (letter.sequence !== expected) this.fault(`${named(letter)} came first, where ${expected} was next`)
-    this.#delivered.set(letter.line, letter.sequence + 1)
-    if (letter.answered) letter.envelope = undefined
+    const expected = this.#delivered.get(tracked.line) ?? 0
+    if (tracked.sequence !== expected) this.fault(`${named(tracked)} came first, where ${expected} was next`)
+    this.#delivered.set(tracked.line, tracked.sequence + 1)
+    if (tracked.answered) tracked.envelope = undefined
   }
 
   /** Returns the envelopes that are certainly stored for this owner and have not arrived. */
@@ -161,7 +161,7 @@ export class Ledger {
    * of them.
    */
   passedOver(due: readonly Tracked[]): void {
-    for (const letter of due) if (!letter.delivered) this.fault(`${named(letter)} was passed over`)
+    for (const tracked of due) if (!tracked.delivered) this.fault(`${named(tracked)} was passed over`)
   }
 
   #dueTo(owner: number): Set<Tracked> {
@@ -174,24 +174,24 @@ export class Ledger {
    * Returns true if the envelope was sent again after the run in which it was acknowledged. The object then treats it
    * as a new one.
    */
-  #mayBeNew({ attempts, putting, putUntilLife, tookInLife }: Tracked): boolean {
-    return attempts > 1 && tookInLife !== undefined && (putting || putUntilLife > tookInLife)
+  #mayBeNew({ attempts, putting, putUntilLife, ackedInLife }: Tracked): boolean {
+    return attempts > 1 && ackedInLife !== undefined && (putting || putUntilLife > ackedInLife)
   }
 
   /** `life` is the run in which the edge receives the acknowledgement, or an earlier one. */
-  took(ids: readonly string[], life: number): void {
+  ack(ids: readonly string[], life: number): void {
     for (const id of ids) {
-      const letter = this.letters.get(id)
-      if (letter !== undefined) letter.tookInLife ??= life
+      const tracked = this.envelopes.get(id)
+      if (tracked !== undefined) tracked.ackedInLife ??= life
     }
   }
 
   /** The edge has confirmed that these envelopes are deleted. */
   taken(ids: readonly string[]): void {
     for (const id of ids) {
-      const letter = this.letters.get(id)
-      if (letter === undefined || letter.taken) continue
-      letter.taken = true
+      const tracked = this.envelopes.get(id)
+      if (tracked === undefined || tracked.taken) continue
+      tracked.taken = true
       this.counts.taken++
     }
   }
@@ -200,37 +200,37 @@ export class Ledger {
 
   /** Compares the ledger with the envelopes on disk while no process runs. */
   compare(onDisk: ReadonlyMap<string, { readonly priority: Priority; readonly bytes: number }>): void {
-    for (const letter of this.letters.values()) {
-      const row = onDisk.get(letter.id)
+    for (const tracked of this.envelopes.values()) {
+      const row = onDisk.get(tracked.id)
       if (row === undefined) {
-        if (letter.answered && letter.tookInLife === undefined)
-          this.fault(`${named(letter)} was answered, and is not on disk`)
+        if (tracked.answered && tracked.ackedInLife === undefined)
+          this.fault(`${named(tracked)} was answered, and is not on disk`)
         continue
       }
-      if (row.priority !== letter.priority || row.bytes !== letter.bytes)
-        this.fault(`${named(letter)} is on disk as ${row.priority} of ${row.bytes} bytes`)
-      if (letter.taken && !this.#mayBeNew(letter)) this.fault(`${named(letter)} was taken, and is on disk`)
+      if (row.priority !== tracked.priority || row.bytes !== tracked.bytes)
+        this.fault(`${named(tracked)} is on disk as ${row.priority} of ${row.bytes} bytes`)
+      if (tracked.taken && !this.#mayBeNew(tracked)) this.fault(`${named(tracked)} was taken, and is on disk`)
     }
     for (const id of onDisk.keys())
-      if (!this.letters.has(id)) this.fault(`${id} is on disk, and nobody put it`)
+      if (!this.envelopes.has(id)) this.fault(`${id} is on disk, and nobody put it`)
   }
 
   /** Envelopes that were answered, and did not arrive or have no confirmed acknowledgement. */
   get open(): readonly Tracked[] {
-    return [...this.letters.values()].filter(
+    return [...this.envelopes.values()].filter(
       ({ answered, delivered, taken }) => answered && (!delivered || !taken),
     )
   }
 
   /** Reports the remaining faults after all traffic has ended. */
   close(): void {
-    for (const letter of this.letters.values()) {
-      if (letter.answered && !letter.delivered) this.fault(`${named(letter)} was answered, and never came`)
-      if (!letter.answered) this.fault(`${named(letter)} was never answered`)
+    for (const tracked of this.envelopes.values()) {
+      if (tracked.answered && !tracked.delivered) this.fault(`${named(tracked)} was answered, and never came`)
+      if (!tracked.answered) this.fault(`${named(tracked)} was never answered`)
     }
   }
 }
 
 function named({ line, sequence, attempts }: Tracked): string {
-  return `letter ${sequence} of line ${line} (put ${attempts} times)`
+  return `envelope ${sequence} of line ${line} (put ${attempts} times)`
 }

@@ -34,7 +34,7 @@ const TAKE_MS_MAX = 60
 const STAY_MS_MAX = 3_000
 const AWAY_MS_MAX = 800
 const LOT_MAX = 64
-const WINDOW_LETTERS_LEAST = 16
+const WINDOW_ENVELOPES_MIN = 16
 /** Enough for the smallest window of envelopes, in the largest size that is used here. */
 const WINDOW_BYTES = 2 ** 21
 
@@ -51,10 +51,10 @@ class Untaken {
   }
 
   /** Removes some ids and returns them, the oldest or the newest first. */
-  lot(most: number, newest: boolean): string[] {
-    const lot = newest ? [...this.#ids].slice(-most) : [...this.#ids].slice(0, most)
-    for (const id of lot) this.#ids.delete(id)
-    return lot
+  batch(most: number, newest: boolean): string[] {
+    const batch = newest ? [...this.#ids].slice(-most) : [...this.#ids].slice(0, most)
+    for (const id of batch) this.#ids.delete(id)
+    return batch
   }
 }
 
@@ -96,10 +96,10 @@ abstract class Base implements Reader {
   }
 
   /** Returns the ids to acknowledge now: usually all, and sometimes a few. */
-  protected lot(): string[] {
+  protected batch(): string[] {
     const { random } = this.terms
     const most = this.hurries || random() < 0.7 ? LOT_MAX : 1 + Math.floor(random() * 8)
-    return this.untaken.lot(most, random() < 0.5)
+    return this.untaken.batch(most, random() < 0.5)
   }
 }
 
@@ -114,7 +114,7 @@ class Home implements Reading {
   /** The run of the edge in which it was opened. */
   readonly life: number
   readonly seen: Set<string>
-  readonly lots: Lot[] = []
+  readonly batches: Lot[] = []
   incarnation: string | undefined
   /** The cursor of the last envelope. */
   cursor: Uint8Array | undefined
@@ -134,10 +134,10 @@ export class HomeOwner extends Base {
 
   protected async live(): Promise<void> {
     while (this.going) {
-      const home = await this.#comeHome()
-      if (home === undefined) await sleep(AGAIN_MS)
+      const ownerSocket = await this.#comeHome()
+      if (ownerSocket === undefined) await sleep(AGAIN_MS)
       else {
-        await this.#stay(home)
+        await this.#stay(ownerSocket)
         await this.#stayAway()
       }
     }
@@ -146,35 +146,35 @@ export class HomeOwner extends Base {
   async #comeHome(): Promise<Home | undefined> {
     const { ledger, way, random } = this.terms
     const resumes = random() < 0.7 ? this.#cursor : undefined
-    const home = new Home(ledger.life, resumes?.reading)
-    const letters = WINDOW_LETTERS_LEAST + Math.floor(random() * 100)
+    const ownerSocket = new Home(ledger.life, resumes?.reading)
+    const envelopes = WINDOW_ENVELOPES_MIN + Math.floor(random() * 100)
     const cursor = resumes?.bytes ?? new Uint8Array()
-    const hello = { kind: 'hello', version: 1, letters, bytes: WINDOW_BYTES, cursor } as const
-    const hearing = {
+    const hello = { kind: 'hello', version: 1, envelopes, bytes: WINDOW_BYTES, cursor } as const
+    const receiving = {
       message: (bytes: Uint8Array) => {
-        if (home.open) this.#hear(home, bytes)
+        if (ownerSocket.open) this.#hear(ownerSocket, bytes)
       },
-      closed: () => this.#left(home),
+      closed: () => this.#left(ownerSocket),
     }
     try {
-      home.wire = await way.open(this.path(), mailSubprotocols(hello, await this.pass()), hearing)
-      return home
+      ownerSocket.wire = await way.open(this.path(), mailSubprotocols(hello, await this.pass()), receiving)
+      return ownerSocket
     } catch {
       return undefined
     }
   }
 
-  async #stay(home: Home): Promise<void> {
+  async #stay(ownerSocket: Home): Promise<void> {
     const { random } = this.terms
     const leaveAtMs = performance.now() + random() * STAY_MS_MAX
-    while (home.open && this.going) {
+    while (ownerSocket.open && this.going) {
       await sleep(random() * TAKE_MS_MAX)
-      if (!home.open) return
-      this.#take(home)
+      if (!ownerSocket.open) return
+      this.#take(ownerSocket)
       if (performance.now() > leaveAtMs && !this.hurries) break
     }
-    home.wire?.close()
-    this.#left(home)
+    ownerSocket.wire?.close()
+    this.#left(ownerSocket)
   }
 
   /** Often long enough for many new envelopes. After a restart of the object, these may have lower sequence numbers. */
@@ -183,24 +183,24 @@ export class HomeOwner extends Base {
     if (!this.hurries && random() < 0.5) await sleep(random() * AWAY_MS_MAX)
   }
 
-  #hear(home: Home, message: Uint8Array): void {
+  #hear(ownerSocket: Home, message: Uint8Array): void {
     for (const frame of heardIn(message)) {
-      if (frame.kind === 'letter') this.#letter(home, frame)
-      if (frame.kind === 'pass') this.#confirmed(home)
+      if (frame.kind === 'envelope') this.#receiveEnvelope(ownerSocket, frame)
+      if (frame.kind === 'pass') this.#confirmed(ownerSocket)
       if (frame.kind === 'refusal')
         this.terms.ledger.fault(`owner ${this.terms.number} was refused: ${frame.code}`)
     }
   }
 
-  #letter(home: Home, frame: EnvelopeFrame): void {
+  #receiveEnvelope(ownerSocket: Home, frame: EnvelopeFrame): void {
     const { ledger, number } = this.terms
     const incarnation = incarnationOf(frame.cursor)
     // If the cursor was from another run of the object, everything comes again. A later restart has no such effect,
     // because the object stores the reading position with the socket.
-    if (home.cursor === undefined && home.incarnation !== incarnation) home.seen.clear()
-    home.incarnation = incarnation
-    home.cursor = frame.cursor
-    ledger.deliver(number, frame, home)
+    if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation) ownerSocket.seen.clear()
+    ownerSocket.incarnation = incarnation
+    ownerSocket.cursor = frame.cursor
+    ledger.deliver(number, frame, ownerSocket)
     this.untaken.add(toBase64url(frame.id))
   }
 
@@ -208,31 +208,32 @@ export class HomeOwner extends Base {
    * Sends the acknowledgement and a request for a pass in one message. When the pass arrives, the envelopes are
    * deleted.
    */
-  #take(home: Home): void {
+  #take(ownerSocket: Home): void {
     const { ledger, number } = this.terms
-    const ids = this.lot()
-    ledger.took(ids, home.life)
-    home.lots.push({ ids, due: ledger.due(number) })
-    const took = encodeMail({ kind: 'took', ids: ids.map((id) => fromBase64url(id) as Uint8Array) })
+    const ids = this.batch()
+    ledger.ack(ids, ownerSocket.life)
+    ownerSocket.batches.push({ ids, due: ledger.due(number) })
+    const ack = encodeMail({ kind: 'ack', ids: ids.map((id) => fromBase64url(id) as Uint8Array) })
     const probe = Uint8Array.of(FRAME.passWanted)
-    const message = new Writer().u8(FRAME.batch).u16(took.length).bytes(took).u16(probe.length).bytes(probe)
-    home.wire?.send(message.done())
+    const message = new Writer().u8(FRAME.batch).u16(ack.length).bytes(ack).u16(probe.length).bytes(probe)
+    ownerSocket.wire?.send(message.done())
   }
 
-  #confirmed(home: Home): void {
-    const lot = home.lots.shift()
-    if (lot === undefined) return
+  #confirmed(ownerSocket: Home): void {
+    const batch = ownerSocket.batches.shift()
+    if (batch === undefined) return
     const { ledger } = this.terms
-    ledger.taken(lot.ids)
-    const underWay = home.lots.reduce((sum, { ids }) => sum + ids.length, this.untaken.size)
-    if (underWay < WINDOW_LETTERS_LEAST) ledger.passedOver(lot.due)
+    ledger.taken(batch.ids)
+    const underWay = ownerSocket.batches.reduce((sum, { ids }) => sum + ids.length, this.untaken.size)
+    if (underWay < WINDOW_ENVELOPES_MIN) ledger.passedOver(batch.due)
   }
 
   /** The last acknowledgements may be lost, so they are sent again. */
-  #left(home: Home): void {
-    home.open = false
-    if (home.cursor !== undefined) this.#cursor = { bytes: home.cursor.slice(), reading: home }
-    for (const { ids } of home.lots.splice(0)) for (const id of ids) this.untaken.add(id)
+  #left(ownerSocket: Home): void {
+    ownerSocket.open = false
+    if (ownerSocket.cursor !== undefined)
+      this.#cursor = { bytes: ownerSocket.cursor.slice(), reading: ownerSocket }
+    for (const { ids } of ownerSocket.batches.splice(0)) for (const id of ids) this.untaken.add(id)
   }
 }
 
@@ -284,15 +285,15 @@ export class PageOwner extends Base {
 
   async #take(): Promise<void> {
     const { ledger, way } = this.terms
-    const lot = this.lot()
-    if (lot.length === 0) return
-    ledger.took(lot, ledger.life)
+    const batch = this.batch()
+    if (batch.length === 0) return
+    ledger.ack(batch, ledger.life)
     const headers = { Authorization: `Bearer ${await this.pass()}` }
-    const path = this.path(`/messages/${lot.join(',')}`)
+    const path = this.path(`/messages/${batch.join(',')}`)
     const told = await way.ask(path, { method: 'DELETE', headers }).catch(() => undefined)
-    if (told?.status === 200) return ledger.taken(lot)
+    if (told?.status === 200) return ledger.taken(batch)
     if (told !== undefined && told.status < 429)
-      ledger.fault(`letters were not taken: ${JSON.stringify(told.body)}`)
-    for (const id of lot) this.untaken.add(id)
+      ledger.fault(`envelopes were not taken: ${JSON.stringify(told.body)}`)
+    for (const id of batch) this.untaken.add(id)
   }
 }

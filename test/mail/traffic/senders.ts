@@ -60,38 +60,38 @@ export class Sender {
     const owner = (number + line) % owners.length
     const priority = PRIORITIES[(number + 3 * line) % PRIORITIES.length] as Priority
     for (let sequence = 0; this.#going; sequence++) {
-      await this.#letter(`${number}.${line} to ${owner} ${priority}`, owner, priority, sequence)
+      await this.#receiveEnvelope(`${number}.${line} to ${owner} ${priority}`, owner, priority, sequence)
       do await sleep(random() * pauseMs)
       while (this.paused && this.#going)
     }
   }
 
-  async #letter(line: string, owner: number, priority: Priority, sequence: number): Promise<void> {
+  async #receiveEnvelope(line: string, owner: number, priority: Priority, sequence: number): Promise<void> {
     const { ledger, owners, random } = this.#terms
     const mailbox = owners[owner] as MailOwner
     const size = random()
     const envelope = newEnvelope((size < 0.9 ? 4 : size < 0.98 ? 16 : 64) * KIB)
     const id = toBase64url(await idOf(envelope))
-    const letter = ledger.write({ id, owner, line, sequence, priority }, envelope)
+    const tracked = ledger.write({ id, owner, line, sequence, priority }, envelope)
     const proof = await accessProof(mailbox.id, mailbox.accessKey, envelope)
     for (;;) {
-      const answer = await this.#attempt(letter, mailbox, { priority, ttlS: 3_600, proof, envelope })
+      const answer = await this.#attempt(tracked, mailbox, { priority, ttlS: 3_600, proof, envelope })
       if (answer === 'answered') return
       await sleep(answer)
     }
   }
 
-  async #attempt(letter: Tracked, mailbox: MailOwner, request: PutRequest): Promise<'answered' | number> {
+  async #attempt(tracked: Tracked, mailbox: MailOwner, request: PutRequest): Promise<'answered' | number> {
     const { ledger, random } = this.#terms
-    ledger.putting(letter)
+    ledger.putting(tracked)
     const answer = await this.#putting.put(mailbox, request)
     if ('known' in answer) {
-      ledger.putEnded(letter, answer)
-      if (letter.delivered) letter.envelope = undefined
+      ledger.putEnded(tracked, answer)
+      if (tracked.delivered) tracked.envelope = undefined
       return 'answered'
     }
-    ledger.putEnded(letter)
-    if ('refused' in answer) ledger.fault(`a put of line ${letter.line} was refused: ${answer.refused}`)
+    ledger.putEnded(tracked)
+    if ('refused' in answer) ledger.fault(`a put of line ${tracked.line} was refused: ${answer.refused}`)
     const againInMs = 'refused' in answer ? AGAIN_MS_MAX : Math.min(answer.againInMs, AGAIN_MS_MAX)
     // Sometimes so late that the envelope was acknowledged and its object killed in the meantime.
     return AGAIN_MS * (random() < 0.2 ? 30 : 0.5 + random()) + againInMs

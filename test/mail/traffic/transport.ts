@@ -32,8 +32,8 @@ export interface Wire {
 export interface Way {
   /** Rejects if there is no answer. */
   ask(path: string, what: Asked): Promise<Told>
-  /** Rejects if the socket does not open. Calls `hearing` only after it resolves, and not after `closed`. */
-  open(path: string, protocols: readonly string[], hearing: Hearing): Promise<Wire>
+  /** Rejects if the socket does not open. Calls `receiving` only after it resolves, and not after `closed`. */
+  open(path: string, protocols: readonly string[], receiving: Hearing): Promise<Wire>
 }
 
 export type Heard = MailFrame | Frame
@@ -71,7 +71,7 @@ export function overNetwork(url: string): Way {
       const text = await response.text()
       return { status: response.status, body: text === '' ? undefined : JSON.parse(text) }
     },
-    open: (path, protocols, hearing) =>
+    open: (path, protocols, receiving) =>
       new Promise((resolve, reject) => {
         const socket = new WebSocket(url.replace(/^http/, 'ws') + path, [...protocols])
         socket.binaryType = 'arraybuffer'
@@ -84,10 +84,10 @@ export function overNetwork(url: string): Way {
           })
         })
         socket.addEventListener('message', ({ data }) => {
-          if (data instanceof ArrayBuffer) hearing.message(new Uint8Array(data))
+          if (data instanceof ArrayBuffer) receiving.message(new Uint8Array(data))
         })
         socket.addEventListener('close', () => {
-          if (open) hearing.closed()
+          if (open) receiving.closed()
           else reject(new Error('it did not open'))
         })
       }),

@@ -33,7 +33,7 @@ export function log({ requestId, failure, ...line }: LogLine, nowMs: number): vo
     return
   }
   paidUntilMs = taken.paidUntilMs
-  const said = {
+  const entry = {
     at: new Date(nowMs).toISOString(),
     ...line,
     requestId: requestId.length > LOG_ID_MAX ? shortened(requestId) : requestId,
@@ -42,7 +42,7 @@ export function log({ requestId, failure, ...line }: LogLine, nowMs: number): vo
   }
   suppressed = 0
   // biome-ignore lint/suspicious/noConsole: what is written there is the platform's log
-  console.log(JSON.stringify(said))
+  console.log(JSON.stringify(entry))
 }
 
 /** Returns the error's name, message and stack. The stack shows only places in our code. */
@@ -54,10 +54,10 @@ function errorText(error: unknown): string {
 }
 
 /** Matches long runs of the characters that keys, passes and ids consist of. */
-const SECRETIVE = /[\w\-+/=.%~]{20,}/g
+const SECRET_PATTERN = /[\w\-+/=.%~]{20,}/g
 
 function redacted(text: string): string {
-  return text.replace(SECRETIVE, shortened)
+  return text.replace(SECRET_PATTERN, shortened)
 }
 
 /** Long enough to distinguish ids. */

@@ -70,12 +70,12 @@ interface CallMade {
 }
 
 /** When an object worked on a call, by its own clock. */
-interface Worked {
+interface ObjectTiming {
   readonly beganAtMs: number
   readonly endedAtMs: number
 }
 
-interface Timed extends Worked {
+interface Timed extends ObjectTiming {
   readonly answer: unknown
 }
 
@@ -134,7 +134,7 @@ function ended(
   tracing: Tracing | undefined,
   beganAtMs: number,
   end: CallEnd,
-  worked?: Worked,
+  worked?: ObjectTiming,
 ): void {
   const endedAtMs = Date.now()
   if (verdict !== undefined) breakersOf(objectClass).ended(verdict.call, OUTCOME[end], endedAtMs)

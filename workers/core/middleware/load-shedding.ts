@@ -12,7 +12,7 @@ import { counters } from '../metrics/counters.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 import { allowedOrigin } from './request-filter.ts'
-import { PLAIN_DRESS, PLAIN_PREFLIGHT } from './response-headers.ts'
+import { COMMON_HEADERS, PREFLIGHT_HEADERS } from './response-headers.ts'
 
 /** Shared by all requests of this isolate. */
 const pressed = new OverloadLimit()
@@ -24,7 +24,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
   const waitMs = pressed.addressWaitMs(address, nowMs)
-  return waitMs === 0 ? undefined : turnedAway(request, env, waitMs)
+  return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
 /** Invalid settings are reported by the app. */
@@ -37,16 +37,16 @@ function pressedFrom(env: Env): number {
   }
 }
 
-async function turnedAway(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
+async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
   if (isPreflight(request))
-    return new Response(null, { status: 204, headers: dress(request, env, PLAIN_PREFLIGHT) })
-  if (await showsPass(request, env)) return undefined
+    return new Response(null, { status: 204, headers: headersFor(request, env, PREFLIGHT_HEADERS) })
+  if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="door"')
-  const message = `more comes from this address than may while the edge is flooded; come again in ${waitMs} ms`
+  const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
   // Upgrades get the same answer. Opening a socket to send the reason would cost too much.
   return new Response(JSON.stringify({ error: { code: 'rate-limited', message, retryAfterMs: waitMs } }), {
     status: 429,
-    headers: dress(request, env, {
+    headers: headersFor(request, env, {
       'Content-Type': 'application/json',
       'Retry-After': `${Math.ceil(waitMs / 1_000)}`,
     }),
@@ -58,10 +58,14 @@ function isPreflight(request: Request): boolean {
   return request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')
 }
 
-function dress(request: Request, env: Env, more: Readonly<Record<string, string>>): Record<string, string> {
+function headersFor(
+  request: Request,
+  env: Env,
+  more: Readonly<Record<string, string>>,
+): Record<string, string> {
   const readable = allowedOrigin(request.headers.get('Origin') ?? '', env)
   return {
-    ...PLAIN_DRESS,
+    ...COMMON_HEADERS,
     ...more,
     'X-Request-Id': crypto.randomUUID(),
     ...(readable !== null && { 'Access-Control-Allow-Origin': readable }),
@@ -70,7 +74,7 @@ function dress(request: Request, env: Env, more: Readonly<Record<string, string>
 }
 
 /** Returns true for a peer with a valid pass that is within its own small limit. */
-async function showsPass(request: Request, env: Env): Promise<boolean> {
+async function hasPass(request: Request, env: Env): Promise<boolean> {
   const text =
     offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ??
     /^Bearer (\S+)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]

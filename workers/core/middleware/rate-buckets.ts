@@ -23,15 +23,15 @@ const peers = new BucketTable(RATE_BUCKETS_MAX)
 const networks = new BucketTable(RATE_BUCKETS_MAX)
 const connections = new BucketTable(RATE_BUCKETS_MAX)
 const freePasses = new BucketTable(RATE_BUCKETS_MAX)
-const patience = new BucketTable(RATE_BUCKETS_MAX)
-const told = new BucketTable(RATE_BUCKETS_MAX)
+const refusalBudget = new BucketTable(RATE_BUCKETS_MAX)
+const floodReports = new BucketTable(RATE_BUCKETS_MAX)
 
 /** 0: no wait. */
 type WaitMs = number
 
 /** Limits the reports of floods to the blacklist. */
-const TELLING = { perSecond: 1 / 60, burst: 1 }
-const PATIENCE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
+const FLOOD_REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
+const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
 /** The period in wrangler.toml. The binding does not say when to try again. */
 const BINDING_PERIOD_MS = 10_000
 
@@ -49,7 +49,11 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const wait = waitMs(peers, name, c.get('settings').RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
-  if (wait > 0 && !patience.take(name, PATIENCE, nowMs).ok && told.take(name, TELLING, nowMs).ok)
+  if (
+    wait > 0 &&
+    !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok &&
+    floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok
+  )
     reportOffence(c, peer, 'flooding')
   return wait
 }

@@ -10,7 +10,7 @@ import type { EdgeContext } from '../feature.ts'
 import { isUpgrade } from '../refusal.ts'
 import { allowedOrigin } from './request-filter.ts'
 
-const NO_PAGE: Readonly<Record<string, string>> = {
+const SECURITY_HEADERS: Readonly<Record<string, string>> = {
   'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
   'Cross-Origin-Resource-Policy': 'cross-origin',
   'Referrer-Policy': 'no-referrer',
@@ -18,45 +18,48 @@ const NO_PAGE: Readonly<Record<string, string>> = {
   'X-Content-Type-Options': 'nosniff',
   'X-Frame-Options': 'DENY',
 }
-const EXPOSED = ['X-Request-Id', 'Retry-After', 'X-Expires-At', 'ETag']
+const EXPOSED_HEADERS = ['X-Request-Id', 'Retry-After', 'X-Expires-At', 'ETag']
 
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
-const ASKED_WITH = ['Authorization', 'Content-Type', 'If-None-Match', 'traceparent']
+const ALLOWED_HEADERS = ['Authorization', 'Content-Type', 'If-None-Match', 'traceparent']
 const PREFLIGHT_SECONDS = 86_400
 
 /** For answers that are made outside the app. */
-export const PLAIN_DRESS: Readonly<Record<string, string>> = {
-  'Access-Control-Expose-Headers': EXPOSED.join(','),
+export const COMMON_HEADERS: Readonly<Record<string, string>> = {
+  'Access-Control-Expose-Headers': EXPOSED_HEADERS.join(','),
   'X-Content-Type-Options': 'nosniff',
 }
 
 /** For answers to preflights. */
-export const PLAIN_PREFLIGHT: Readonly<Record<string, string>> = {
+export const PREFLIGHT_HEADERS: Readonly<Record<string, string>> = {
   'Access-Control-Allow-Methods': METHODS.join(','),
-  'Access-Control-Allow-Headers': ASKED_WITH.join(','),
+  'Access-Control-Allow-Headers': ALLOWED_HEADERS.join(','),
   'Access-Control-Max-Age': `${PREFLIGHT_SECONDS}`,
 }
 
-const everyAnswer = Object.entries({ ...NO_PAGE, 'Access-Control-Expose-Headers': EXPOSED.join(',') })
+const commonEntries = Object.entries({
+  ...SECURITY_HEADERS,
+  'Access-Control-Expose-Headers': EXPOSED_HEADERS.join(','),
+})
 
 const preflight = cors({
   origin: (origin, c) => allowedOrigin(origin, (c as EdgeContext).env),
   allowMethods: METHODS,
-  allowHeaders: ASKED_WITH,
-  exposeHeaders: EXPOSED,
+  allowHeaders: ALLOWED_HEADERS,
+  exposeHeaders: EXPOSED_HEADERS,
   maxAge: PREFLIGHT_SECONDS,
 })
 
 export function responseHeaders(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   // The answer to an upgrade cannot be changed.
   if (isUpgrade(c.req.raw)) return next()
-  for (const [name, value] of everyAnswer) c.header(name, value)
+  for (const [name, value] of commonEntries) c.header(name, value)
   if (c.req.method === 'OPTIONS') return preflight(c, next)
-  wearOrigin(c)
+  setAllowedOrigin(c)
   return next()
 }
 
-function wearOrigin(c: EdgeContext): void {
+function setAllowedOrigin(c: EdgeContext): void {
   const readable = allowedOrigin(c.req.raw.headers.get('Origin') ?? '', c.env)
   if (readable !== null) c.header('Access-Control-Allow-Origin', readable)
   // Tells caches that the answer depends on the origin.

@@ -58,19 +58,19 @@ function writeRequests(page: FiguresPage): void {
   page.histogram('waypost_http_request_duration_seconds', 'How long answers took.', durations)
   page.gauge(
     'waypost_http_requests_in_flight',
-    'Requests being answered, by how much they matter.',
+    'Requests in progress, by priority.',
     PRIORITIES.map((priority) => [labels({ priority }), shedding.inFlight[priority]]),
   )
-  page.counter('waypost_shed_total', 'Requests turned away because there was too much.', shed)
+  page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)
   page.counter('waypost_refusals_total', 'What was refused, by code, over HTTP or a socket.', refusals)
   page.counter('waypost_upgrades_total', 'WebSockets asked for.', upgrades)
   page.counter('waypost_passes_issued_total', 'Passes given for a stamp.', passes)
   page.counter('waypost_trace_exports_total', 'Traces handed to the collector, or not.', exports)
-  page.counter('waypost_log_lines_suppressed_total', 'Log lines that were too many.', unlogged)
+  page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
 }
 
 function writeObjects(page: FiguresPage, nowMs: number): void {
-  page.counter('waypost_object_calls_total', 'Calls of objects, and what came of them.', counters.calls)
+  page.counter('waypost_object_calls_total', 'Calls of objects, by outcome.', counters.calls)
   page.histogram('waypost_object_call_duration_seconds', 'How long calls took.', counters.callDurations)
   const perClass = (values: (of: string) => Readonly<Record<string, number>>, label: string) =>
     objectClasses().flatMap((of) =>
@@ -93,7 +93,7 @@ function writeObjects(page: FiguresPage, nowMs: number): void {
   )
   page.gauge(
     'waypost_dependency_health',
-    'How each class does: 1 for the word that fits.',
+    'Health of each class: 1 for its current status.',
     perClass((of) => oneOf(HEALTHS, breakersOf(of).health(nowMs)), 'health'),
   )
 }
