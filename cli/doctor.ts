@@ -135,6 +135,6 @@ async function turnState({ iceServers = [], error }: TurnAnswer): Promise<string
 
 const TURN_STATES = {
   works: 'works',
-  refused: 'refuses the credentials. Does the server have the same secret as the edge?',
+  refused: 'refuses the credentials. Check that the server has the same secret as the edge',
   silent: 'does not answer. This network may block it, or the server is down',
 }

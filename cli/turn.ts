@@ -1,7 +1,7 @@
 // Tries TURN credentials: asks the server for a relayed address (RFC 8656), as a browser does.
 
 import { createHash, createHmac, randomBytes } from 'node:crypto'
-import { createSocket } from 'node:dgram'
+import { createSocket, type Socket } from 'node:dgram'
 import { type Server, stunAttributes, stunMessage } from './stun.ts'
 
 const ALLOCATE = 0x0003
@@ -25,15 +25,23 @@ export interface Credentials {
 /** `refused`: the server does not accept the credentials. The address that it gave expires by itself. */
 export async function tryTurn(
   server: Server,
-  { username, credential }: Credentials,
+  credentials: Credentials,
 ): Promise<'works' | 'refused' | 'silent'> {
+  // A nonce is valid only for the port that it was given to.
+  const socket = createSocket('udp4')
+  socket.on('error', () => {}) // An unreachable server is a silent one.
+  return allocate(socket, server, credentials).finally(() => socket.close())
+}
+
+async function allocate(socket: Socket, server: Server, { username, credential }: Credentials) {
   // The first answer is a refusal with the realm and the nonce to sign for.
-  const challenge = await exchange(server, [[REQUESTED_TRANSPORT, UDP]])
+  const challenge = await exchange(socket, server, [[REQUESTED_TRANSPORT, UDP]])
   if (challenge === undefined) return 'silent'
   const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
   if (realm === undefined || nonce === undefined) return 'refused'
   const key = createHash('md5').update(`${username}:${realm}:${credential}`).digest()
   const answer = await exchange(
+    socket,
     server,
     [
       [REQUESTED_TRANSPORT, UDP],
@@ -49,24 +57,22 @@ export async function tryTurn(
 
 /** Sends a request until it is answered. Returns undefined if it is not. */
 function exchange(
+  socket: Socket,
   { host, port }: Server,
   attributes: [number, Buffer][],
   key?: Buffer,
 ): Promise<Buffer | undefined> {
   const id = randomBytes(12).toString('hex')
   const message = allocateRequest(id, attributes, key)
-  const socket = createSocket('udp4')
   return new Promise((resolve) => {
     const end = (answer?: Buffer) => {
       clearInterval(repeat)
       clearTimeout(timeout)
-      socket.close()
       resolve(answer)
     }
     const send = () => socket.send(message, port, host, () => {})
     const repeat = setInterval(send, REPEAT_MS)
     const timeout = setTimeout(end, TIMEOUT_MS)
-    socket.on('error', () => {}) // An unreachable server is a silent one.
     socket.on('message', (answer) => {
       if (answer.toString('hex', 8, 20) === id) end(answer)
     })

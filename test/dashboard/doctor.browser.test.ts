@@ -207,7 +207,7 @@ describe('doctor', () => {
   it.skipIf(lacking !== '')(`doctor: sends itself a message through TURN${lacking}`, async () => {
     const page = await examine({ turn: true })
     const { state, text } = await finding(page, 'turn')
-    expect([state, text]).toEqual(['ok', expect.stringMatching(/carried a message .* in \d+ ms/)])
+    expect([state, text]).toEqual(['ok', expect.stringMatching(/A message through it took \d+ ms/)])
     expect(await page.locator('body').textContent()).not.toContain(TURN_SECRET)
   })
 

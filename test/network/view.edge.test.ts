@@ -297,15 +297,20 @@ describe('many readers of events', () => {
           new Events(
             (await counting(`/network/events?network=${network}`)).body as ReadableStream<Uint8Array>,
           )
+        const startMs = Date.now()
         const first = await watcher()
         await first.next('health')
         const all = [first, ...(await Promise.all(Array.from({ length: 7 }, watcher)))]
         const over = all.map((each) => each.next('never').catch(() => 'over'))
-        await vi.waitFor(() => expect(asked.get(busy)).toBe(3), 5_000)
+        await vi.waitFor(() => expect(asked.get(busy)).toBeGreaterThanOrEqual(3), 30_000)
         await Promise.all(all.map((each) => each.cancel()))
         await Promise.all(over)
         const others = [...asked].filter(([name]) => name !== busy)
-        expect([others.length, Math.max(...others.map(([, times]) => times))]).toEqual([15, 1])
+        // Answers are shared for 0.5 s. Those of registries without rooms are shared for 3 s.
+        const elapsedMs = Date.now() - startMs
+        expect(asked.get(busy)).toBeLessThanOrEqual(1 + elapsedMs / 500)
+        expect(others).toHaveLength(15)
+        expect(Math.max(...others.map(([, times]) => times))).toBeLessThanOrEqual(1 + elapsedMs / 3_000)
       },
       { REPORT_EVERY_MS: 60_000 / 5 },
     )

@@ -44,8 +44,3 @@ export class RoomPeer<Presence extends object> implements Peer<Presence> {
 export function contactOf({ id, access }: Tab): Contact {
   return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
 }
-
-/** `right` is a bit of `DENIED`. */
-export function lacks({ access }: Pick<Tab, 'access'>, right: number): boolean {
-  return ((access?.denied ?? 0) & right) !== 0
-}

@@ -6,6 +6,7 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import { lacks } from '../../../protocol/core/room-client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
@@ -18,7 +19,7 @@ import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
 import { Channels } from './channels.ts'
 import { Listeners } from './listeners.ts'
 import { OwnPresence } from './presence.ts'
-import { lacks, type PeerMember, RoomPeer } from './room-peer.ts'
+import { type PeerMember, RoomPeer } from './room-peer.ts'
 import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
 import type { ByteStream, Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
@@ -295,7 +296,7 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
   // ---- sending -------------------------------------------------------------------------------------------------------
 
   checkRight(): void {
-    this.#active.requireRight('send')
+    this.#active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
   }
 
   async send(bytes: Uint8Array, options: SendOptions & { readonly to?: To }): Promise<Via> {

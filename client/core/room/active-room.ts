@@ -5,7 +5,7 @@ import { makeHello } from '../../../protocol/core/crypto/handshake/initiator.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
-import { DENIED, PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
+import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
 import type { RoomStatus, Tab } from '../types.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
@@ -139,13 +139,6 @@ export class ActiveRoom {
     await Promise.race([Promise.all([broadcasts, sending]), timeout])
     clearTimeout(timer)
     this.connection.give({ kind: 'leave' })
-  }
-
-  /** Throws if we lack a right. The other members would drop our messages without a word. */
-  requireRight(right: keyof typeof DENIED): void {
-    const { denied = 0 } =
-      this.connection.machine.roster.access.get(this.#owner.parts.identity.connectionId) ?? {}
-    if (denied & DENIED[right]) throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
   }
 
   get status(): RoomStatus {

@@ -2,9 +2,10 @@
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { lacks } from '../../../protocol/core/room-client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Channels } from '../api/channels.ts'
-import { contactOf, lacks } from '../api/room-peer.ts'
+import { contactOf } from '../api/room-peer.ts'
 import { type IncomingStream, receiveStream } from '../api/transfers.ts'
 import type { Contact } from '../api/types.ts'
 import type { Links } from '../link/links.ts'

@@ -1,8 +1,10 @@
 // The members of a room as this client knows them. Compares each new roster with the last one.
 
+import { WaypostError } from '../errors.ts'
 import { type PeerId, peerIdText } from '../peer-id.ts'
 import { toBase64url } from '../wire/base64url.ts'
 import { equalBytes } from '../wire/bytes.ts'
+import { DENIED } from '../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../wire/frames.ts'
 
 /** The application's statement about a member of a closed edge. */
@@ -32,6 +34,11 @@ export type RosterChange =
   | { readonly kind: 'described'; readonly member: KnownMember }
   /** The member is reachable again, perhaps at another address, or it is not reachable for now (`miss`). */
   | { readonly kind: 'returned'; readonly member: KnownMember }
+
+/** `right` is a bit of `DENIED`. */
+export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
+  return ((access?.denied ?? 0) & right) !== 0
+}
 
 export class Roster {
   /** By connection id, with our own. An entry comes before its member. */
@@ -124,6 +131,12 @@ export class Roster {
     if (member === undefined || equalBytes(member.metadata, metadata)) return []
     member.metadata = metadata.slice()
     return [{ kind: 'described', member }]
+  }
+
+  /** Throws if our tab lacks a right. The other members would drop its messages silently. */
+  requireRight({ connectionId }: Pick<KnownMember, 'connectionId'>, right: keyof typeof DENIED): void {
+    if (lacks({ access: this.access.get(connectionId) }, DENIED[right]))
+      throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
   }
 
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {

@@ -213,7 +213,7 @@ describe('key update', () => {
     await sent(bob.rekeying.receive('rekeyOffer', offer, 0))
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
     expect(() => bob.layer.renew({ send: new Uint8Array(32), receive: new Uint8Array(32) }, true)).toThrow(
-      'not in use yet',
+      'key update is pending',
     )
   })
 
