@@ -90,7 +90,7 @@ describe('overloaded isolate', () => {
       const socket = await enters('pressed', { 'CF-Connecting-IP': from })
       expect((await socket.next('welcome')).kind).toBe('welcome')
       const peer = newPeer()
-      const Authorization = `Bearer ${await passFor(peer)}`
+      const Authorization = `Bearer ${await passFor(peer)}.dG9rZW4` // A token may follow the pass.
       const turns = () => ask('/v1/turn', { from, headers: { Authorization } })
       const answered = await codes(turns, PRESSED_PEER_BURST + 1)
       expect(answered.slice(0, PRESSED_PEER_BURST)).not.toContain('rate-limited')

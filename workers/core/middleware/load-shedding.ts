@@ -6,6 +6,7 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
 import { peerIdText } from '../../../protocol/core/peer-id.ts'
 import { OverloadLimit } from '../../../protocol/core/rate-limit/overload.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
+import { splitCredentials } from '../access/authorization.ts'
 import { passCheck } from '../admission-context.ts'
 import type { Env } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
@@ -82,7 +83,7 @@ async function hasPass(request: Request, env: Env): Promise<boolean> {
   const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
   const { hash, ring } = await passCheck(env)
   const nowMs = Date.now()
-  const pass = await checkPass(hash, ring, text, { network }, nowMs)
+  const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, nowMs)
   if (typeof pass === 'string') return false
   return pressed.peerWaitMs(`${network}/${peerIdText(pass.subject)}`, nowMs) === 0
 }
