@@ -23,7 +23,6 @@ export async function block(client: BlockingClient, peer: string, isBlocked: boo
   await client.parts.storage.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }
 
-/** Blocks the peers that this identity blocked before. */
 export async function restoreBlocked(client: BlockingClient): Promise<void> {
   for (const [key] of await client.parts.storage.list(BLOCKED))
     setBlocked(client, key.slice(BLOCKED.length), true)

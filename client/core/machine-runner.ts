@@ -87,8 +87,6 @@ export function oncePerMicrotask(end: () => void): () => void {
   }
 }
 
-// ---- the clock ----------------------------------------------------------------------------------------------------------
-
 let aheadMs = 0
 let lastMs = 0
 
@@ -99,8 +97,6 @@ export function nowMs(): number {
   lastMs = Math.max(lastMs, wallMs)
   return lastMs
 }
-
-// ---- alarms -------------------------------------------------------------------------------------------------------------
 
 /** The longest time that a timer can wait. */
 const TIMER_MAX_MS = 2 ** 31 - 1

@@ -10,7 +10,6 @@ import type { ActiveRoom } from './room/active-room.ts'
 import type { Streams } from './streams/streams.ts'
 import type { ClientReport } from './types.ts'
 
-/** The parts of a client that have something to report. */
 export interface StatusSource {
   readonly parts: ClientParts
   readonly links: Links

@@ -62,7 +62,6 @@ export class BlockStore {
     return this.#contents.has(root.cid.toString())
   }
 
-  /** Returns true if this many more bytes are allowed. */
   hasRoom(bytes: number): boolean {
     return this.#bytes + bytes <= KEPT_BYTES_MAX
   }

@@ -28,7 +28,6 @@ import type {
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
 
-/** Something that answers questions to the DHT. */
 export interface DhtSource {
   /**
    * Resolves to undefined if the source does not answer. A thorough search finds what false answers hide, and takes longer. Rejects when
@@ -138,8 +137,6 @@ export class DhtQueries {
     }
     return found.size > 0 ? { kind: 'found', value: [...found.values()] } : falsehood
   }
-
-  // ---- asking --------------------------------------------------------------------------------------------------
 
   #ask<Value>(question: DhtQuestion, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
     const edge = this.#judge(this.#askEdge(question, signal), check)

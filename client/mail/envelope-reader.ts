@@ -24,7 +24,6 @@ export interface ReaderListener {
   /** The contents of these envelopes are stored here. The mailbox can delete them. */
   stored(envelopeIds: readonly Uint8Array[]): void
   receipt(from: PeerId, receipt: MailReceipt): void
-  /** Receipts for this peer were added. */
   owesReceipts(to: PeerId): void
   dropped(reason: DropReason | MailDrop): void
 }
@@ -34,7 +33,6 @@ const RETRY_MS = 2_000
 /** Messages that the application handled within this time are deleted together. */
 const DELETE_TOGETHER_MS = 20
 
-/** The contents of several envelopes. */
 interface Batch {
   readonly changes: Changes
   readonly messages: InboxMessage[]
@@ -94,7 +92,6 @@ export class EnvelopeReader {
     if (!this.#isReading) void this.#readAll()
   }
 
-  /** Gives messages to the application. */
   deliver(): void {
     if (this.#isClosed) return
     this.#inbox.drain(

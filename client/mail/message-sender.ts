@@ -19,7 +19,6 @@ import type { MailedMessage, MailTabs } from './tabs.ts'
 
 interface Sending {
   readonly message: MailedMessage
-  /** True while a link tries to deliver the message. */
   isOnLink: boolean
   readonly isOfOtherTab: boolean
   readonly resolve: (receipt: Receipt) => void
@@ -108,8 +107,6 @@ export class MessageSender {
     for (const [id, { message, isOnLink }] of this.#sending)
       if (message.to === peer && isOnLink) this.#release(id)
   }
-
-  // ---- the outbox ----------------------------------------------------------------------------------------------
 
   /** This tab does the mail from now on. */
   opened(outbox: Outbox): void {

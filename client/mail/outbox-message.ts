@@ -55,7 +55,6 @@ export function contentsOf(
   })
 }
 
-/** Adds the message to a commit. */
 export function saveMessage(id: string, { record, parts }: OutboxMessage, changes: Changes): void {
   changes.set(OUT + id, packOut(record))
   for (const [i, part] of parts.entries()) changes.set(outName(id, i), part)

@@ -48,7 +48,6 @@ export class MailState {
   readonly me: Identity
   readonly storage: Storage
   readonly ids: MessageIds
-  /** The id of this device. */
   readonly device: Uint8Array
   readonly #peers = new Map<DeviceAddress, PeerState>()
   readonly #receipts = new Map<PeerId, readonly MailReceipt[]>()

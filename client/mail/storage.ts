@@ -101,7 +101,6 @@ export function unpackOut(bytes: Uint8Array): OutRecord | undefined {
   })
 }
 
-/** A received message. */
 export interface InRecord {
   readonly from: string
   readonly id: Uint8Array
@@ -145,7 +144,6 @@ export function unpackAccess(bytes: Uint8Array): AccessRecord | undefined {
   })
 }
 
-/** A peer, as it is stored. */
 export interface PeerRecord {
   readonly card: Uint8Array | undefined
   readonly given: Uint8Array | undefined

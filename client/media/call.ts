@@ -11,7 +11,7 @@ import { withCurrentRole } from '../core/webrtc/dtls-role.ts'
 
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
 const PICTURE_BITS_PER_SECOND = 3_000_000
-/** Less is no picture. */
+/** Video is unusable below this rate. */
 const PICTURE_BITS_MIN = 150_000
 /** A call without a path for this long counts as blocked. A browser that has no candidates never reports a failure. */
 const CONNECT_MS_MAX = 10_000
@@ -98,8 +98,6 @@ export class Call {
     return this.#allRooms.size > 0 && ![...this.#allRooms].some((name) => this.#isMember(this.#roomOf(name)))
   }
 
-  // ---- what we send --------------------------------------------------------------------------------------------------
-
   /** Sends these streams, each shared in the room of this name, and no others. `receivers` get them, this tab among them. */
   send(streams: ReadonlyMap<MediaStream, string>, receivers: number): void {
     this.#sentRooms = Object.fromEntries([...streams].map(([{ id }, room]) => [id, room]))
@@ -141,8 +139,6 @@ export class Call {
   #signal(signal: Signal): void {
     this.#host.send(this.#tab, utf8(JSON.stringify(signal))).catch(() => {}) // See `linkReturned`.
   }
-
-  // ---- what the tab sends --------------------------------------------------------------------------------------------
 
   receive(bytes: Uint8Array): void {
     this.#do(async (pc) => {
@@ -186,8 +182,6 @@ export class Call {
   #isMember(room: MediaRoom | undefined): boolean {
     return room?.everyone.some(({ connectionId }) => connectionId === this.#tab.connectionId) === true
   }
-
-  // ---- the connection ------------------------------------------------------------------------------------------------
 
   /** Looks for a new path, because the network changed or the path is lost. */
   reconnect(): void {

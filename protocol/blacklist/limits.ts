@@ -2,7 +2,6 @@
 
 import { KIB } from '../core/units.ts'
 
-/** The weight of each offence. offences.ts describes them. */
 export const OFFENCE_WEIGHTS = {
   flooding: 10,
   forged: 2,

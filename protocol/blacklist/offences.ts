@@ -23,7 +23,6 @@ export interface OffenceReport {
   readonly counts: OffenceCounts
 }
 
-/** Returns the offence behind a drop reason, or undefined if the reason is harmless. */
 export function offenceOf(reason: string): Offence | undefined {
   if (reason === 'wrong-signature' || reason === 'wrong-key') return 'forged'
   return OFFENCES.find((offence) => offence === reason)
@@ -33,7 +32,6 @@ export function weightOf(counts: OffenceCounts): number {
   return OFFENCES.reduce((sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence], 0)
 }
 
-/** Returns the offence that weighs most. */
 export function gravest(counts: OffenceCounts): Offence {
   const weight = (offence: Offence) => (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence]
   return OFFENCES.reduce((worst, offence) => (weight(offence) > weight(worst) ? offence : worst))
@@ -50,7 +48,6 @@ export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCou
 export class OffenceCounter {
   readonly #peers = new Map<PeerId, OffenceCounts>()
 
-  /** Returns a report if one is due. */
   count(peer: Uint8Array, offence: Offence): OffenceReport | undefined {
     const id = peerIdText(peer)
     const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })

@@ -41,7 +41,6 @@ export type DropReason =
   | 'key-known'
   | 'unwanted'
 
-/** Counts by reason. */
 export class DropCounts {
   readonly #counts = new Map<string, number>()
 

@@ -1,7 +1,6 @@
 // The error that applications handle. Its codes are never renamed. Misuse throws TypeError or RangeError instead. Invalid messages of a
 // peer are dropped and counted (drops.ts).
 
-/** The default hint for each code. */
 export const HINTS = {
   aborted: 'Call again if you still want the result.',
   closed: 'Connect or join again.',

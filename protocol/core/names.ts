@@ -15,7 +15,6 @@ export function isRoomName(text: string): boolean {
   return text.length >= 1 && text.length <= NAME_LENGTH_MAX && text.isWellFormed() && !/\p{Cc}/u.test(text)
 }
 
-/** Returns the name of a room's Durable Object. */
 export function roomObjectName(network: string, room: string): string {
   return `${network}/${room}`
 }

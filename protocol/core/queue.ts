@@ -1,7 +1,7 @@
 // First in, first out, and cheap at both ends: Array.shift moves everything behind what it takes, which thousands of
 // waiting messages would feel.
 
-/** Taken places are given back once there are this many, and more of them than of the rest. */
+/** The array is compacted when this many items were taken, and they outnumber the remaining ones. */
 const GAP_MIN = 256
 
 export class Queue<T> {
@@ -31,7 +31,7 @@ export class Queue<T> {
     return item
   }
 
-  /** Keeps those, in their order. */
+  /** Removes the other items, and keeps the order. */
   retain(keep: (item: T) => boolean): void {
     this.#items = [...this].filter(keep)
     this.#head = 0

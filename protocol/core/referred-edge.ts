@@ -3,6 +3,5 @@ export interface ReferredEdge {
   readonly url: string
   /** Some of the peers that named it, oldest first. */
   readonly referrers: readonly string[]
-  /** When a peer last named it. */
   readonly referredAtMs: number
 }

@@ -6,7 +6,6 @@ import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 
-/** Writes to copy to another region. */
 export interface PendingCopies {
   readonly site: number
   readonly requests: readonly ShardRequest[]

@@ -29,7 +29,6 @@ export function shardPlaceOf(name: string | null | undefined): ShardPlace | unde
   return { network, region: region as Region | '', prefix }
 }
 
-/** Returns true if a shard may have this prefix. */
 export function isPrefix(text: string): boolean {
   return text.length >= SHARD_ROOT_BITS && text.length <= SHARD_BITS_MAX && /^[01]*$/.test(text)
 }
@@ -67,7 +66,6 @@ export function isBelow(prefix: string, key: Key): boolean {
   return true
 }
 
-/** Returns the number of first bits that two keys share. */
 export function sharedBits(a: Key, b: Key): number {
   for (let at = 0; at < KEY_BYTES; at++) {
     const differing = (a[at] ?? 0) ^ (b[at] ?? 0)

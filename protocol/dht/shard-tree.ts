@@ -6,7 +6,6 @@ import { bitOf, bitsOf, ROOTS, rootOf } from './shard-name.ts'
 import type { ShardSite } from './sites.ts'
 import type { Key, Moved } from './types.ts'
 
-/** Returns the leaves below a prefix, in order. */
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
   if (!splits.has(prefix)) return [prefix]
   return [...leavesBelow(`${prefix}0`, splits), ...leavesBelow(`${prefix}1`, splits)]

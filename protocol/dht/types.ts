@@ -5,7 +5,6 @@ import type { DropReason } from '../core/drops.ts'
 /** 32 bytes. */
 export type Key = Uint8Array
 
-/** Why the DHT does not store a record, or does not answer. */
 export const DHT_REFUSALS = [
   'malformed', // wrong layout, or an invalid key
   'too-large', // larger than a record of its kind may be

@@ -24,7 +24,6 @@ export const MAIL_PROOF = {
   stamp: 2, //  32 challenge + 64 proof of work
 } as const
 
-/** Why a mailbox does not store an envelope. */
 export const MAIL_REFUSAL = {
   malformed: 1, // wrong layout, or the envelope has none of the four sizes
   'too-large': 2, // larger than the largest envelope

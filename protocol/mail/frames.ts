@@ -116,7 +116,6 @@ export function decodeMail(bytes: Uint8Array): MailFrame {
   return frame
 }
 
-/** Returns undefined if the frame is invalid. */
 export function tryDecodeMail(bytes: Uint8Array): MailFrame | undefined {
   return attempt(() => decodeMail(bytes))
 }

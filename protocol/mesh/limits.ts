@@ -37,7 +37,6 @@ export const MESH_COPIES = 20
 export const MESH_COPIES_DOUBTED = 10
 /** Paths with a result after which a lookup of a versioned record ends early. Two paths may both have missed the latest version. */
 export const MESH_QUORUM = 3
-/** Timeout of a lookup. */
 export const MESH_LOOKUP_MS = 10_000
 /** Timeout of one path: eight hops there and back between continents. */
 export const MESH_PATH_MS = 3_000

@@ -66,7 +66,6 @@ export class Lookup {
     return Math.min(this.deadlineMs, more, this.#graceAtMs ?? more)
   }
 
-  /** True if a path should begin now. */
   get wantsPath(): boolean {
     if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'under way') return false
     return this.#agreed === 0 || this.#agreed + this.#active + this.#verifying < MESH_QUORUM

@@ -22,7 +22,6 @@ export interface ForwardedRequest {
   readonly ask: Ask
   readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
   readonly deadlineMs: number
-  /** Neighbours that the request was sent to. */
   readonly tried: Neighbour[]
   /** How often it was sent another way, because a neighbour was silent, sent a forged record, or found nothing. */
   deviated: number
@@ -35,7 +34,6 @@ export interface ForwardedRequest {
   over: boolean
 }
 
-/** A request that was sent to one neighbour. */
 interface Sent {
   readonly carry: ForwardedRequest
   readonly to: RoutingEntry

@@ -50,7 +50,6 @@ export type Added =
 export class RoutingTable {
   readonly #self: NodeId
   readonly #entries = new Map<Neighbour, RoutingEntry>()
-  /** Number of neighbours in each bucket. */
   readonly #inBucket: number[] = []
 
   constructor(self: NodeId) {
@@ -138,7 +137,6 @@ export class RoutingTable {
     return best
   }
 
-  /** Number of neighbours that are nearer to the key than this node. */
   nearerThanUs(key: Uint8Array): number {
     let count = 0
     for (const { node } of this.#entries.values()) if (compareDistance(node, this.#self, key) < 0) count++

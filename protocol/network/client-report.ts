@@ -43,7 +43,6 @@ export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
   return to.done()
 }
 
-/** Returns undefined if the bytes are no valid report. */
 export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
   try {
     return decodeReport(bytes)

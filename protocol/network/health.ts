@@ -67,7 +67,6 @@ export interface NetworkHealth {
   readonly history: readonly HealthPoint[]
 }
 
-/** The data that `judge` uses. */
 export interface Evidence {
   /** True if a room reported within the window. */
   readonly told: boolean
@@ -181,7 +180,6 @@ function peersOf(sketch: PeerSketch, members: number, named: number) {
   return { peers, regions }
 }
 
-/** Only the most frequent refusal codes are shown. */
 const REFUSALS_SHOWN = 12
 
 function topRefusals(refused: TrafficCounts['refused']): Record<string, number> {

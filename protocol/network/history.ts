@@ -10,7 +10,6 @@ import {
 } from './limits.ts'
 import { addTraffic, NO_TRAFFIC, scaleTraffic, type TrafficCounts } from './traffic-counts.ts'
 
-/** Values at one moment. */
 export interface Gauges {
   readonly peers: number
   readonly rooms: number
@@ -68,7 +67,6 @@ export class History {
     }
   }
 
-  /** Returns the counts since this time. */
   since(fromMs: number): TrafficCounts {
     let sum = NO_TRAFFIC
     for (const { step, counts } of this.#points.values())

@@ -39,7 +39,6 @@ export interface RegistryView {
   readonly dht?: DhtView
 }
 
-/** The membership of a peer in one room. */
 export interface PeerInRoom {
   readonly room: string
   readonly region: RegionName

@@ -105,7 +105,6 @@ class Picture {
   }
 }
 
-/** Returns one registry's part of the topology. */
 export function sampleTopology(summaries: Iterable<RoomSummary>, limit: number): TopologyPart {
   const picture = new Picture()
   const all = [...summaries]
@@ -132,7 +131,6 @@ export function sampleTopology(summaries: Iterable<RoomSummary>, limit: number):
   return picture.done()
 }
 
-/** Merges the parts of all registries. */
 export function mergeTopologies(parts: readonly TopologyPart[], limit: number): TopologyPart {
   const picture = new Picture()
   for (const { ids, regions, sinceMs, native, peerRooms, rooms, truncated } of parts) {

@@ -191,7 +191,6 @@ export class Channels<From> {
   }
 }
 
-/** The calls by which a channel reaches the others. */
 interface ChannelPort<From> {
   send(message: unknown, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   request(message: unknown, options: SendOptions & { readonly to: To }): Promise<unknown>

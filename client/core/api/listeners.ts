@@ -53,7 +53,7 @@ export class Listeners<Events extends object> {
   }
 }
 
-/** Also for promises of libraries. */
+/** Also true for the promises of libraries. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
 }

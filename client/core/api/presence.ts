@@ -44,7 +44,7 @@ export class OwnPresence<Presence extends object> {
     return encodeCbor([this.#room, '', this.#version, this.#value], 'presence')
   }
 
-  /** The same, and asks for the presence of the receiver. */
+  /** Like `bytes`, and asks for the presence of the receiver. */
   get question(): Uint8Array {
     return encodeCbor([this.#room, '', this.#version, this.#value, true], 'presence')
   }

@@ -4,7 +4,6 @@ import type { Links } from '../link/links.ts'
 import type { Tab } from '../types.ts'
 import type { Contact, Peer, Via } from './types.ts'
 
-/** A tab in the room, as the room knows it. */
 export interface PeerMember<Presence extends object> {
   readonly tab: Tab
   peer: Peer<Presence>

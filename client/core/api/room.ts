@@ -29,7 +29,6 @@ const PRESENCE_WAIT_MS = 3_000
 /** Messages of tabs that the room has not shown yet. Above this, the oldest is dropped. */
 const EARLY_MESSAGES_MAX = 100
 
-/** The parts of the client that a room uses. */
 export interface RoomClient {
   readonly parts: Pick<ClientParts, 'identity' | 'suite'>
   readonly links: Links
@@ -59,7 +58,6 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
   ])
   readonly #channels = new Channels<Peer<Presence>>(this)
   readonly #presence: OwnPresence<Presence>
-  /** Tabs that do not know our presence yet. */
   readonly #ungreeted: Tab[] = []
   /** After this turn, when the whole roster is read: it says how large the room is, and who has its key. */
   readonly #greet = oncePerMicrotask(() => {
@@ -72,7 +70,6 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
   #roster: Promise<RosterPresence> | undefined
   #early: { readonly message: Message; readonly untilMs: number }[] = []
   #peers: readonly Peer<Presence>[] | undefined
-  /** Messages on their way. */
   readonly #sending = new Set<Promise<unknown>>()
   #state: RoomState | 'joining' = 'joining'
 
@@ -352,7 +349,6 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     return link.send('control', bytes, options)
   }
 
-  /** Sends one packet that may be lost. */
   #sendDatagram({ connectionId }: Tab, bytes: Uint8Array): void {
     const link = this.#client.links.all.get(connectionId)
     link?.connect()

@@ -22,7 +22,6 @@ const KEY_WAIT_MS = 3_000
 export interface RosterPresenceOwner {
   /** True for one member of the room. */
   readonly isFirst: boolean
-  /** Asks a member for the key with this id. */
   askForKey(tab: Tab, id: string): Promise<unknown>
   publish(sealed: Uint8Array): void
   /** A member's presence, decrypted. */
@@ -47,7 +46,7 @@ export class RosterPresence {
   readonly #keys = new Map<string, RoomKey>()
   /** Ids of keys that a member is being asked for. */
   readonly #asked = new Set<string>()
-  /** By connection: what no key opens yet. */
+  /** By connection: presences whose key we do not have yet. */
   readonly #unread = new Map<string, SealedPresence>()
   #presence: Uint8Array | undefined
   #waiting: ReturnType<typeof setTimeout> | undefined

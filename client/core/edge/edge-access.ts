@@ -28,7 +28,6 @@ export interface EdgeDirectory {
   readonly named: readonly EdgeAccess[]
   /** Edges that work, the one in use first. */
   readonly working: readonly EdgeAccess[]
-  /** Calls the handler when the client uses another edge than before. */
   onMoved(handler: () => void): void
   /** Addresses at which other peers can meet this client. */
   readonly own: readonly string[]

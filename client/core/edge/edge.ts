@@ -19,7 +19,6 @@ import type { EdgeInfo } from './edge-info.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
 
-/** The client that uses the edge. */
 export interface EdgeClient {
   readonly network: string
   readonly notDirect?: DeclineReason | undefined

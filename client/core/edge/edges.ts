@@ -14,13 +14,11 @@ export class Edges {
   current: Edge
   /** Addresses that peers named, the best first. Used when no other edge answers. */
   referred: readonly string[] = []
-  /** Called when the client uses another edge than before. */
   moved = () => {}
   /** True while no edge is known to work. */
   isTroubled = false
   /** Called when an edge fails and no other one is known to work. */
   onTrouble = () => {}
-  /** Called when `isOnline` may have changed. */
   onlineChanged = () => {}
   #openSockets = 0
   #failover: Failover | undefined

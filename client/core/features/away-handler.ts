@@ -4,7 +4,6 @@ import type { Priority } from '../../../protocol/core/priority-queue.ts'
 import type { MailReceipt, Receipt, Via } from '../api/types.ts'
 import type { PeerId } from '../types.ts'
 
-/** A message of the application on its way to a peer. */
 export interface OutgoingMessage {
   readonly to: PeerId
   /** The message has one id on every way that it takes, so the peer receives it once. */

@@ -152,7 +152,6 @@ export class FeatureRegistry implements ClientFeatures {
       for (const handler of peerHandlers) handler(link, isConnected)
   }
 
-  /** Gives a message to the feature that it names. */
   receive(from: Tab, message: Uint8Array): void {
     const decoded = tryDecodeFeatureMessage(message)
     if (decoded === undefined) return this.#client.dropped('malformed')
@@ -165,18 +164,15 @@ export class FeatureRegistry implements ClientFeatures {
     return Object.fromEntries(entries.filter(([, status]) => status !== undefined)) as FeatureStatus
   }
 
-  /** Tells all features that the client uses another edge. */
   edgeMoved(): void {
     for (const handler of this.#moveHandlers) handler()
   }
 
-  /** Aborts what features are doing. */
   abort(): void {
     this.#early.close()
     this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
   }
 
-  /** Resolves when features have saved what they need. */
   async close(): Promise<void> {
     await Promise.all(this.#closeHandlers.map((save) => save()))
   }

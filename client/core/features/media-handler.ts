@@ -18,5 +18,4 @@ export interface MediaRoom {
   receiveMedia(from: Tab, stream: MediaStream, ended: Promise<void>): void
 }
 
-/** Returns the application's room of this name. */
 export type RoomOf = (name: string) => MediaRoom | undefined

@@ -54,7 +54,6 @@ export async function openKept(chosen: IdentityChoice): Promise<OpenIdentity & {
   }
 }
 
-/** Identities in this directory. Browsers have no directories: identities belong to the page's origin. */
 export function identitiesIn(directory?: string): Identities {
   return {
     list: () => list(directory),
@@ -129,8 +128,6 @@ async function forget(directory: string | undefined, name: string): Promise<void
   if (!(await device.names()).includes(name)) throw notFound(device, name, undefined)
   await device.erase(name)
 }
-
-// ---- the parts of these ---------------------------------------------------------------------------------------------
 
 async function deviceFor(directory: string | undefined): Promise<{ device: Device; keeping: StorageCrypto }> {
   checkDirectory('identities', directory)

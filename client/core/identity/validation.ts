@@ -53,7 +53,7 @@ export function checkDirectory(what: string, directory: string | undefined): voi
   if (directory === '') throw new RangeError(`${what}: the directory must not be empty`)
 }
 
-/** The one option a call has, which is a passphrase. */
+/** Reads the only option of a call, which is a passphrase. */
 export function takeOption<Name extends string>(
   what: string,
   option: Name,

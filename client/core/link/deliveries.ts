@@ -3,7 +3,6 @@
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { LinkVia } from '../types.ts'
 
-/** How the link machine ended a message. */
 export type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned'
 
 interface Delivery {
@@ -12,7 +11,6 @@ interface Delivery {
   readonly stopListening: () => void
 }
 
-/** Messages that the links of a client delivered and gave up so far. */
 export interface DeliveryCounts {
   delivered: number
   failed: number

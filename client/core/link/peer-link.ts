@@ -162,7 +162,6 @@ export class PeerLink implements Tab, ConnectableLink {
     )
   }
 
-  /** Sends one packet that may be lost. */
   sendDatagram(data: Uint8Array): void {
     if (this.isReachable) return this.#runner.give({ kind: 'datagram', data })
     if (this.#relay === undefined) return
@@ -216,7 +215,6 @@ export class PeerLink implements Tab, ConnectableLink {
 
   // ---- receiving ----------------------------------------------------------------------------------------------------
 
-  /** Receives what the tab relayed through a room. */
   relayed(room: RoomConnection, payload: Uint8Array): void {
     const path = this.#rooms.get(room)
     if (path === undefined) this.#listener.dropped('unknown-peer')
@@ -307,7 +305,6 @@ export class PeerLink implements Tab, ConnectableLink {
     this.#negotiation?.give({ kind: 'close' })
   }
 
-  /** Receives what the tab says about a direct connection. */
   signalled(payload: Uint8Array): void {
     this.#negotiate((negotiation) => negotiation.signalled(payload))
   }

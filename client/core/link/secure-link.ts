@@ -36,7 +36,6 @@ export interface SecureLinkOptions extends HandshakeOptions {
 }
 
 export interface SecureLinkListener {
-  /** Receives a frame that the peer's link sent. */
   frame(via: PathName, bytes: Uint8Array): void
   /** Frames can be sent this way from now on, until `pathDown`. */
   pathUp(via: PathName): void

@@ -12,7 +12,6 @@ import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import { RoomConnection, type RoomListener } from './room-connection.ts'
 import { roomErrorOf, wrongPasswordError } from './room-error.ts'
 
-/** The parts of the client that a room uses. */
 export interface RoomOwner extends BroadcastOwner {
   /** We are leaving. A client that joins a room of this name joins another one. `leaving` resolves when last messages have arrived. */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
@@ -147,8 +146,6 @@ export class ActiveRoom {
     return { name, state, peers: members.length, waitingBytes: outgoing.waitingBytes }
   }
 
-  // ---- messages to all members --------------------------------------------------------------------------------------
-
   /** Sends bytes to all members, encrypted, as one message to the edge. */
   async broadcast(bytes: Uint8Array): Promise<void> {
     ;(await this.openBroadcasts()).send(bytes)
@@ -163,8 +160,6 @@ export class ActiveRoom {
     const { members } = this // The code hears of members that come or go while it loads.
     return (await import('./broadcasts.ts')).openBroadcasts(this, members, this.#owner)
   }
-
-  // ---- what the connection tells ------------------------------------------------------------------------------------
 
   #listener(): RoomListener {
     const { links, dropped } = this.#owner

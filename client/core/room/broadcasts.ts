@@ -17,9 +17,7 @@ export interface BroadcastOptions {
   readonly suite: Suite
   readonly network: string
   readonly room: string
-  /** Of this client. */
   readonly connectionId: string
-  /** The current members of the room. */
   readonly members: readonly string[]
   /** Broadcasts that wait for the room's socket. */
   queued(): number
@@ -30,7 +28,6 @@ export interface BroadcastOptions {
   dropped(reason: DropReason): void
 }
 
-/** The parts of the client that broadcasts use. */
 export interface BroadcastOwner {
   readonly parts: ClientParts
   readonly links: Links
@@ -87,7 +84,6 @@ export class Broadcasts {
     while (!this.#isClosed && this.#unfinished.size > 0) await Promise.all(this.#unfinished)
   }
 
-  /** Receives what a member sent to the whole room. */
   receive(from: string, payload: Uint8Array): void {
     void this.#call((room) => room.heardRoom(from, payload, nowMs()))
   }

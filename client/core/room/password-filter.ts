@@ -55,7 +55,6 @@ interface PasswordCheck {
   heldBytes: number
 }
 
-/** Derives the key, installs the filter and joins. */
 export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwner): Promise<void> {
   const { password, connection } = room
   if (typeof password !== 'string' || password === '')
@@ -92,8 +91,6 @@ class PasswordFilter implements RoomListener {
     this.#listener = room.connection.listener
     this.#deadlineMs = nowMs() + room.timeoutMs
   }
-
-  // ---- events of the connection ----------------------------------------------------------------
 
   entered(): void {
     for (const check of this.#checks.values()) this.#challenge(check)
@@ -162,8 +159,6 @@ class PasswordFilter implements RoomListener {
     this.#listener.ended(...end)
   }
 
-  // ---- challenges and proofs -------------------------------------------------------------------
-
   /** Repeats the challenge until a proof comes, because a room may lose signals. */
   #challenge(check: PasswordCheck | undefined, retryMs = CHALLENGE_RETRY_MS): void {
     if (check?.state !== 'asked') return
@@ -217,8 +212,6 @@ class PasswordFilter implements RoomListener {
     if (connection.machine.canReach(to))
       connection.give({ kind: 'signal', to, payload: Uint8Array.of(signal, ...bytes) })
   }
-
-  // ---- entering --------------------------------------------------------------------------------
 
   #accept(): void {
     if (this.#state !== 'asking') return

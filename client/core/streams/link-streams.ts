@@ -29,7 +29,7 @@ export class LinkStreams {
   readonly #machine: StreamsMachine
   readonly #host: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
-  /** From the signals of streams that are open: one signal may see many come and go. */
+  /** Removes the abort listener of each open stream, because a signal may outlive many streams. */
   readonly #unlisten = new Map<number, () => void>()
   readonly #port: StreamPort
   /** The error of a stream that is lost. */
@@ -78,12 +78,11 @@ export class LinkStreams {
     this.#host.give({ kind: 'message', message })
   }
 
-  /** The link gave up. */
   abandoned(): void {
     this.#host.give({ kind: 'abandoned' })
   }
 
-  /** We close: every stream is over. Resolves when the peer knows, and has what went before. */
+  /** Ends all streams. Resolves when the peer knows this and has all earlier messages. */
   farewell(): Promise<void> {
     this.#lost = new WaypostError('closed', 'this Waypost is closed')
     return new Promise((resolve) => {
@@ -160,7 +159,7 @@ const REFUSALS = {
   'too-many': 'the peer has as many streams open as it may',
 } as const
 
-/** Not 0, which says that none is known. */
+/** Never 0, which stands for an unknown instance. */
 function newInstance(): number {
   return crypto.getRandomValues(new Uint32Array(1))[0] || 1
 }

@@ -32,7 +32,7 @@ export class PeerStream implements WaypostStream {
   readonly writable: WritableStream<Uint8Array>
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
-  /** A reader waits, and there was nothing. */
+  /** True while a reader waits for data. */
   #wanted = false
   #reader!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writer!: WritableStreamDefaultController
@@ -75,15 +75,13 @@ export class PeerStream implements WaypostStream {
     this.breakOff(lateError('reset', 'the stream was reset by this side', { cause: code }), code)
   }
 
-  /** Both halves, as our side's doing. */
+  /** Aborts both halves, and tells the peer. */
   breakOff(error: WaypostError, code = 0): void {
     this.#port.give({ kind: 'reset', stream: this.id, code })
     this.#port.give({ kind: 'stop', stream: this.id, code })
     if (this.#receiving === 'ended') this.#receiving = 'open' // Also drops data that arrived completely but was not read.
     this.failed('both', error)
   }
-
-  // ---- what the machine says ----------------------------------------------------------------------------------
 
   data(bytes: Uint8Array<ArrayBuffer>): void {
     if (this.#receiving !== 'open') return
@@ -126,8 +124,6 @@ export class PeerStream implements WaypostStream {
     this.#endIfOver()
   }
 
-  // ---- what the reader does -----------------------------------------------------------------------------------
-
   #pull(): void {
     const bytes = this.#received.shift()
     if (bytes === undefined) this.#wanted = true
@@ -154,8 +150,6 @@ export class PeerStream implements WaypostStream {
     this.#port.give({ kind: 'stop', stream: this.id, code })
     this.#endIfOver()
   }
-
-  // ---- what the writer does -----------------------------------------------------------------------------------
 
   #write(chunk: unknown): Promise<void> | undefined {
     const bytes = bytesOf(chunk)

@@ -19,7 +19,6 @@ const FAREWELL_MS = 1_000
 /** Streams of channels. Features have labels of their own. */
 const CHANNEL_STREAM = 'waypost/channel'
 
-/** Receives a stream that a peer opened. */
 export type StreamHandler = (stream: WaypostStream, from: Tab) => void
 
 export interface StreamsOwner {
@@ -72,7 +71,6 @@ export class Streams {
     this.#of(link).message(message)
   }
 
-  /** Number of open streams on a link. */
   count(link: PeerLink): number {
     return this.#links.get(link)?.size ?? 0
   }

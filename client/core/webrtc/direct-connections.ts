@@ -12,7 +12,6 @@ import type { PeerId, TurnStatus } from '../types.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
 
-/** A link that may have a direct connection. */
 export interface ConnectableLink extends NegotiationLink {
   readonly id: PeerId
   /** False if only features use the link. */
@@ -25,7 +24,6 @@ export interface DirectOptions extends IceSource {
   /** Set if this client never connects directly. */
   readonly notDirect: DeclineReason | undefined
   readonly links: ReadonlyMap<string, ConnectableLink>
-  /** Peers that the application has blocked. */
   readonly blocked: ReadonlySet<string>
 }
 

@@ -18,7 +18,7 @@ import type { TurnStatus } from '../types.ts'
 
 export interface IceSource {
   readonly edges: Edges
-  /** The application's, which win. */
+  /** The application's servers. They replace those of the edge. */
   readonly own: readonly IceServer[] | undefined
 }
 
@@ -53,7 +53,7 @@ export class IceServers {
     this.#source = source
   }
 
-  /** Those of the moment. */
+  /** The servers that are known now. */
   get now(): readonly IceServer[] {
     const { own, edges } = this.#source
     return own ?? (this.#good ? this.#held?.servers : undefined) ?? edges.current.info?.iceServers ?? []
@@ -167,7 +167,7 @@ export class IceServers {
     return 'failed'
   }
 
-  /** By the lifetime and not by the hour of expiry, since clocks differ. */
+  /** Uses the lifetime, not the time of expiry, because clocks differ. */
   #take(body: Record<string, unknown> | null): boolean {
     const servers = parseIceServers(body?.iceServers)
     const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY

@@ -15,7 +15,6 @@ import type { DirectStatus } from '../types.ts'
 import type { IceServers } from './ice-servers.ts'
 import { WebRtcPath } from './webrtc-path.ts'
 
-/** The parts of a link that a negotiation uses. */
 export interface NegotiationLink {
   /** Takes the direct path while it is open, and what comes on it. */
   readonly secure: Pick<SecureLink, 'addPath' | 'removePath' | 'receive'>
@@ -61,7 +60,6 @@ export class Negotiation {
     return this.#path !== undefined
   }
 
-  /** Receives what the tab says about a direct connection. */
   signalled(payload: Uint8Array): void {
     const frame = tryDecode(payload)
     switch (frame?.kind) {

@@ -46,7 +46,6 @@ export interface BreakerConfig {
   readonly probeMs: number
 }
 
-/** The values for one Durable Object. */
 export const BREAKER: BreakerConfig = {
   windowMs: BREAKER_WINDOW_MS,
   callsMin: OBJECT_CALLS_MIN,

@@ -27,7 +27,6 @@ export async function sessionOf(hash: Hash, peer: Uint8Array, secret: Uint8Array
   return (await hash.sha256(SESSION_LABEL, peer, secret)).slice(0, SESSION_BYTES)
 }
 
-/** A peer's signing key and id. */
 export interface Identity {
   readonly key: SigningKey
   /** The 32 bytes of the PeerId. */

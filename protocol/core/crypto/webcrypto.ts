@@ -3,7 +3,6 @@
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 import { type Aead, checkSize, concat, type Hash, type Kem, SIZES, type Signatures } from './suite.ts'
 
-/** Imports a key for HMAC. */
 export type ImportHmacKey = (key: Uint8Array) => SubtleKey | Promise<SubtleKey>
 
 /** `importKey` may keep keys: see hmac-keys.ts. */

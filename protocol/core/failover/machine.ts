@@ -29,7 +29,7 @@ import {
 export type EdgeState = 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
 
 export type FailoverInput =
-  /** The result of `look`. */
+  /** The result of `test`. */
   | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
   /** The edge accepted a socket; lost one that it had accepted; did not accept one. */
   | { readonly kind: 'accepted' | 'lost' | 'refused'; readonly edge: number }
@@ -43,7 +43,7 @@ export type FailoverInput =
   | { readonly kind: 'wake' }
 
 export type FailoverEffect =
-  /** Test whether the edge answers. `looked` is the result. */
+  /** Test whether the edge answers. `tested` is the result. */
   { readonly kind: 'test'; readonly edge: number } | { readonly kind: 'use'; readonly edge: number }
 
 export interface FailoverConfig {

@@ -104,8 +104,6 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (this.#finished?.path === id) this.#endFinished()
   }
 
-  // ---- when a handshake is due --------------------------------------------------------------------------------------
-
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || this.#answer !== undefined || relay === undefined)
@@ -135,8 +133,6 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#isStale = true
     this.#isWanted = true
   }
-
-  // ---- messages of the peer -----------------------------------------------------------------------------------------
 
   #message({ path: id, type, bytes }: Extract<KeyExchangeInput, { kind: 'message' }>): void {
     const path = this.#paths.get(id)
@@ -180,8 +176,6 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const path = this.#paths.get(id)
     if (path?.attached === true && !path.open) this.#paths.open(path, false)
   }
-
-  // ---- results of tasks ---------------------------------------------------------------------------------------------
 
   #result(task: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') this.#emit({ kind: 'drop', reason: result.reason })
@@ -238,8 +232,6 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#paths.adopt(this.#session)
   }
 
-  // ---- time ---------------------------------------------------------------------------------------------------------
-
   #wake(nowMs: number): void {
     if (isDue(this.#dial, nowMs)) this.#dialAgain(this.#dial, nowMs)
     const answer = this.#answer
@@ -261,8 +253,6 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
     if (dial.message !== undefined) this.#paths.send(dial, dial.path, dial.message, nowMs)
   }
-
-  // ---- effects ------------------------------------------------------------------------------------------------------
 
   #feed(task: number, bytes: Uint8Array): void {
     this.#emit({ kind: 'feed', task, bytes })

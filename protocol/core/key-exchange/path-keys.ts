@@ -33,7 +33,6 @@ export interface PathState {
   join: ResendingTask | undefined
 }
 
-/** Functions of the key exchange machine. */
 export interface PathKeysOwner {
   newTask(): number
   emit(effect: KeyExchangeEffect): void

@@ -76,7 +76,6 @@ export type LinkEffect =
       readonly via: PathName
     }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
-  /** Messages take another path now. */
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
   /** The direct path is open but silent, and may need a repair. */
   | { readonly kind: 'directSilent' }

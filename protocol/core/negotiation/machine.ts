@@ -37,7 +37,6 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #connection: Connection | undefined
   #closedState: NegotiationState = { kind: 'idle' }
   #failures = 0
-  /** When a connection was last open. */
   #openAtMs = Number.NEGATIVE_INFINITY
   readonly #offers = new OfferLimit()
   #effects: NegotiationEffect[] = []

@@ -67,7 +67,6 @@ export type SocketEffect =
   /** The socket is lost. The next attempt is at that time. */
   | { readonly kind: 'interrupted'; readonly retryAtMs: number }
 
-/** Why the machine gave up. */
 export type SocketEnd =
   | 'unreachable'
   | 'superseded'
@@ -83,10 +82,8 @@ export type SocketEnd =
   | 'pass-foreign'
   | 'pass-malformed'
 
-/** The machine that uses the socket. */
 export interface SocketOwner {
   do(effect: SocketEffect): void
-  /** Opens a socket with this pass. */
   connect(socket: number, pass: string): void
   /** Asks for the next pass over the socket. */
   wantPass(): void
@@ -116,7 +113,7 @@ export class ReconnectingSocket {
   readonly #firstWithinMs: number
   readonly #owner: SocketOwner
   #state: SocketState = 'idle'
-  /** The newest. */
+  /** The number of the newest socket. */
   #socket = 0
   #pass = ''
   #attempts = 0

@@ -59,7 +59,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.state === 'joined' ? this.#lastWelcome?.address : undefined
   }
 
-  /** Returns true if a frame can be sent to the member now. */
   canReach(connectionId: string): boolean {
     const member = this.roster.of(connectionId)
     return this.state === 'joined' && member !== undefined && member.missingUntilMs === undefined
@@ -118,8 +117,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  // ---- sockets ------------------------------------------------------------------------------------------------
-
   #connect(socket: number, pass: string): void {
     const { peer, sessionSecret: session } = this.#config
     const metadata = this.#metadata
@@ -159,8 +156,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     for (const change of this.roster.departAll()) this.#emit(change)
     this.#emit({ kind: 'ended', reason })
   }
-
-  // ---- what the room says --------------------------------------------------------------------------------------
 
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
     if (!this.#socket.hears(socket)) return
@@ -256,8 +251,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #changed(changes: readonly RosterChange[]): void {
     for (const change of changes) this.#emit(change)
   }
-
-  // ---- sending ----------------------------------------------------------------------------------------------------
 
   #sendUrgently(frame: Frame): void {
     this.outgoing.push(encode(frame), true)

@@ -37,7 +37,6 @@ export type RoomClientInput =
 
 export type RoomClientEffect =
   | SocketEffect
-  /** The new pass that the machine asked for. */
   | { readonly kind: 'passRenewed'; readonly pass: string }
   | { readonly kind: 'openSocket'; readonly socket: number; readonly join: JoinFrame; readonly pass: string }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }

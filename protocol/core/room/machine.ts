@@ -86,15 +86,12 @@ export type RoomEffect =
   | { readonly kind: 'sendAll'; readonly except: Member; readonly frame: Uint8Array; readonly lossy: boolean }
   /** Remove the member. With a `code`, send it a refusal and close its socket. */
   | ({ readonly kind: 'remove'; readonly member: Member } & RemovalNotice)
-  /** Subtract from the member's unread bytes. */
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Send the member a new pass with the same grant. */
   | { readonly kind: 'renewPass'; readonly member: Member }
   /** Give the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
-  /** Store the member's record, which has changed. */
   | { readonly kind: 'save'; readonly member: Member }
-  /** Count a dropped frame, or `times` of them. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 
 /** The refusal sent to a removed member before its socket closes. */
@@ -369,7 +366,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
 const REFUSALS = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
 
-/** Returns undefined if the message is not a valid frame or batch. */
 function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefined {
   try {
     return framesOf(message)

@@ -19,7 +19,6 @@ export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 /** The peer's region (protocol/core/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
 
-/** Returns undefined if there is no valid join. */
 export function offeredJoin(offered: string | null | undefined): JoinFrame | undefined {
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()

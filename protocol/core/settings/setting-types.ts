@@ -20,7 +20,6 @@ export interface Range {
   readonly most: number
 }
 
-/** A whole number within a range. */
 export function integer(what: string, { otherwise, least, most }: Range): Setting<number, string | number> {
   return {
     what,
@@ -38,7 +37,6 @@ export function integer(what: string, { otherwise, least, most }: Range): Settin
   }
 }
 
-/** One of a few words. */
 export function oneOf<Word extends string>(
   what: string,
   words: readonly Word[],
@@ -121,7 +119,6 @@ function parsed(name: string, given: string): unknown {
   }
 }
 
-/** Settings by their names. */
 export type SettingTable = Readonly<Record<string, Setting<unknown, never>>>
 
 /** Settings as they arrive: the [vars] of wrangler.toml, and secrets. */

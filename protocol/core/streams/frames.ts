@@ -48,7 +48,6 @@ export interface StreamsMessage {
   readonly frames: readonly StreamFrame[]
 }
 
-/** The header of a data frame. */
 export const DATA_HEADER_BYTES = 7
 export const END_BYTES = 5
 

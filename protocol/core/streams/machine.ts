@@ -92,7 +92,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     return this.#streams.has(stream)
   }
 
-  /** Returns true if a write would have to wait. */
   isFull(stream: number): boolean {
     return this.#streams.get(stream)?.full === true
   }

@@ -58,13 +58,10 @@ export class Stream {
     this.#pool = pool
   }
 
-  // ---- sending ------------------------------------------------------------------------------------------------
-
   get pendingBytes(): number {
     return this.#pendingBytes
   }
 
-  /** True if a write must wait. */
   get full(): boolean {
     return this.#pendingBytes + this.#pending.length * PIECE_BYTES > STREAM_PENDING_BYTES_MAX
   }
@@ -115,8 +112,6 @@ export class Stream {
     this.#taken = 0
   }
 
-  // ---- receiving ----------------------------------------------------------------------------------------------
-
   get unreadBytes(): number {
     return this.#unreadBytes
   }
@@ -162,8 +157,6 @@ export class Stream {
   get #grantableBytes(): number {
     return this.#windowBytes - this.#remainingBytes - this.#unreadBytes
   }
-
-  // ---- both ---------------------------------------------------------------------------------------------------
 
   get owes(): boolean {
     return (

@@ -17,7 +17,6 @@ export type StreamsInput =
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
   /** The application has read this many bytes. */
   | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
-  /** A message of the lane. */
   | { readonly kind: 'message'; readonly message: Uint8Array }
   /** The peer acknowledged a message of the lane. */
   | { readonly kind: 'settled'; readonly token: number }
@@ -32,7 +31,6 @@ export type Failure =
   | { readonly why: 'lost' | 'over-window' }
 
 export type StreamsEffect =
-  /** Send this message on the lane. */
   | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
   /** A copy, which the receiver may keep. */

@@ -6,7 +6,6 @@ export const TRACE_SPANS_MAX = 32
 export const TRACED_PER_SECOND = 20
 /** Exports in progress in one isolate, in case a collector hangs. Above: dropped and counted. */
 export const TRACE_EXPORTS_MAX = 8
-/** Timeout for an export. */
 export const TRACE_EXPORT_TIMEOUT_MS = 5_000
 
 /** Log lines of one isolate, per second and at once. A line costs more than its request. Above: counted in the next line. */

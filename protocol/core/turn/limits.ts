@@ -28,7 +28,6 @@ export const TURN_RENEW_AT = 0.8
 export const TURN_RENEW_SPREAD = 0.05
 /** How long a new connection waits for credentials before it starts without them. The relay carries messages meanwhile. */
 export const TURN_AWAITED_MS = 2_000
-/** Timeout for the edge's answer. */
 export const TURN_ANSWER_MS = 10_000
 /** Wait before the next request after a failure. It doubles up to the maximum. */
 export const TURN_FAILED_RETRY_MS = 2_000

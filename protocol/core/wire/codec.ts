@@ -17,7 +17,6 @@ import {
 } from './frame-registry.ts'
 import type { Frame, LinkDataFrame, RosterMember } from './frames.ts'
 
-/** How a value is written, and read. */
 interface Type<Value> {
   write(value: Value, to: Writer): unknown
   read(from: Reader): Value
@@ -64,7 +63,6 @@ export function decode(bytes: Uint8Array): Frame {
   return frame
 }
 
-/** Like `decode`, but returns undefined if the frame is invalid. */
 export function tryDecode(bytes: Uint8Array): Frame | undefined {
   try {
     return decode(bytes)
@@ -73,8 +71,6 @@ export function tryDecode(bytes: Uint8Array): Frame | undefined {
     throw error
   }
 }
-
-// ---- types of fields --------------------------------------------------------------------------------------------------------
 
 const u8: Type<number> = { write: (value, to) => to.u8(value), read: (from) => from.u8() }
 const u32: Type<number> = { write: (value, to) => to.u32(value), read: (from) => from.u32() }
@@ -142,14 +138,12 @@ function record<Value extends object>(fields: Fields<Value>, kind?: FrameKind): 
   }
 }
 
-// ---- layouts ----------------------------------------------------------------------------------------------------------------
-
 /** The lane's number is in the two bits below. */
 const FLAG_FIRST = 4
 const FLAG_LAST = 8
 const LANE_MASK = 3
 
-/** Most frames are these. */
+/** The most frequent frame. */
 const linkData: Type<LinkDataFrame> = {
   write: (f, to) => {
     const flags = LANE[f.lane] | (f.first ? FLAG_FIRST : 0) | (f.last ? FLAG_LAST : 0)

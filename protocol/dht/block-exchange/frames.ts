@@ -35,7 +35,6 @@ export function encodeWant({ code, digest }: BlockName): Uint8Array<ArrayBuffer>
   return new Writer(WANT_BYTES).u8(KIND.want).u8(code).bytes(digest).done()
 }
 
-/** Returns the header that precedes the bytes of a block. */
 export function encodeBlockHead(length: number): Uint8Array<ArrayBuffer> {
   return new Writer(BLOCK_HEAD_BYTES).u8(KIND.block).u32(length).done()
 }

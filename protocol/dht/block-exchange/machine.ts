@@ -26,7 +26,6 @@ interface Provider {
   failures: number
   /** Requested blocks that have not arrived, in the order of the requests, with their times. */
   readonly asked: Map<string, number>
-  /** Blocks it does not have. */
   readonly missing: Set<string>
   heardAtMs: number
 }
@@ -121,8 +120,6 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'over' : 'resting'
     provider.restUntilMs = nowMs + EXCHANGE_RETRY_MS * 2 ** (provider.failures - 1)
   }
-
-  // ---- requests ------------------------------------------------------------------------------------------------
 
   #settle(nowMs: number): void {
     for (const provider of this.#providers.values()) this.#open(provider, nowMs)

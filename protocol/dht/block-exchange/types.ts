@@ -4,9 +4,7 @@ import type { DhtDrop } from '../types.ts'
 
 /** Blocks and peers are identified by text, which the host chooses. */
 export type ExchangeInput =
-  /** The client needs this block. */
   | { readonly kind: 'want'; readonly block: string }
-  /** A peer that provides the content. */
   | { readonly kind: 'provider'; readonly peer: string }
   /** There will be no further providers. */
   | { readonly kind: 'searched' }
@@ -22,7 +20,6 @@ export type ExchangeInput =
   | { readonly kind: 'wake' }
 
 export type ExchangeEffect =
-  /** Open a stream to the peer, for the next requests. */
   | { readonly kind: 'open'; readonly peer: string }
   | { readonly kind: 'ask'; readonly peer: string; readonly block: string }
   /** Reset the stream to the peer. */

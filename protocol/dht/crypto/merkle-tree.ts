@@ -116,7 +116,6 @@ export function treeOf(keys: readonly Uint8Array[]): Tree {
   return { root: bytesOf(levels.at(-1) ?? []), path }
 }
 
-/** Returns true if the tree with this root and count has the key at this index. */
 export function isInTree(
   { root, count }: { readonly root: Uint8Array; readonly count: number },
   key: Uint8Array,

@@ -91,12 +91,10 @@ export async function verifyProvidedHead(
   return head === undefined ? 'malformed' : proveHead(suite, head, nowMs)
 }
 
-/** Returns true if the key belongs to this verified head. */
 export function isProvided(head: Verified<ProvidedTree>, { key, index, path }: ProvidedKey): boolean {
   return isInTree(head, key, index, path)
 }
 
-/** Verifies a head, and that the key belongs to it. */
 export async function verifyProvidedKey(
   suite: VerifyingSuite,
   head: Uint8Array,

@@ -20,7 +20,6 @@ export interface Version {
   readonly digest: Uint8Array
 }
 
-/** Compares signed records like `compareRecords`. */
 export function compareVersions(a: Version, b: Version): number {
   if (a.sequence !== b.sequence) return a.sequence > b.sequence ? 1 : -1
   return compareBytes(a.digest, b.digest)

@@ -32,7 +32,6 @@ export class Quota {
     this.#config = config
   }
 
-  /** Returns true if the owner's quota has room. */
   canKeep(owner: Uint8Array, records: number, bytes: number): boolean {
     if (records <= 0 && bytes <= 0) return true
     const shares = owner.length === 0 ? SHARD_NOBODY_SHARES : 1

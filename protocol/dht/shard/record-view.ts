@@ -56,8 +56,6 @@ export class View {
     this.#nowMs = nowMs
   }
 
-  // ---- lookups at the parent --------------------------------------------------------------------------------
-
   /** Returns the lookups that the parent has not answered yet for this request. */
   *missingFor(request: ShardRequest): Iterable<ShardLookup> {
     if (!this.#hasParent) return
@@ -94,8 +92,6 @@ export class View {
     }
   }
 
-  // ---- the shard's own rows ---------------------------------------------------------------------------------
-
   /** Returns the row even if it has expired. */
   ownRecord(slot: Slot, key: Key): RecordRow | undefined {
     const text = slot + keyText(key)
@@ -123,8 +119,6 @@ export class View {
     this.#store.removeProvider(key, peer)
     this.#providerRows.set(keyText(key) + keyText(peer), undefined)
   }
-
-  // ---- answers ----------------------------------------------------------------------------------------------
 
   find(lookup: ShardLookup): Finding {
     switch (lookup.kind) {

@@ -132,8 +132,6 @@ function providers(
   return { kind: 'providers', heads, providers: entries }
 }
 
-// ---- providers ------------------------------------------------------------------------------------------------------
-
 interface Planned {
   readonly row: ProviderRow
   /** The shard's row of the same peer, even if it has expired. */

@@ -135,7 +135,6 @@ export interface ShardStore {
   setState(state: ShardState): void
   splits(): Split[]
   putSplit(split: Split): void
-  /** Size of the database. */
   readonly bytes: number
   /** True if the shard was ever written. Reading this creates no tables. */
   readonly exists: boolean

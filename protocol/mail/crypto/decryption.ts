@@ -43,7 +43,6 @@ import { closed, receivingKey, tagOf, turnSecrets } from './ratchet.ts'
 import type { Correspondence, HeaderKeys, ReceivingChain, Session } from './session.ts'
 import { newCorrespondence, withSession } from './session-record.ts'
 
-/** The keys and sessions of this client. */
 export interface Recipient {
   /** The 32 bytes of our PeerId. */
   readonly id: Uint8Array

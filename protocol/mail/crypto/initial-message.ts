@@ -81,8 +81,6 @@ function transcriptOf(
   return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(life), mailbox, ratchetKey, secret)
 }
 
-// ---- encryption -------------------------------------------------------------------------------------------------
-
 interface Box {
   readonly key: AeadKey
   readonly nonce: Uint8Array
@@ -123,9 +121,6 @@ export function readAddress(bytes: Uint8Array): Address | undefined {
   }))
 }
 
-// ---- new sessions -----------------------------------------------------------------------------------------------
-
-/** Begins a session with the owner of the bundle. */
 export async function initiateSession(
   suite: Suite,
   { identity, mailbox }: Sender,

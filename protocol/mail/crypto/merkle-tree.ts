@@ -38,7 +38,6 @@ export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise
   }
 }
 
-/** Returns true if the tree with this root has the leaf at this index. */
 export async function isInTree(
   hash: Hash,
   root: Uint8Array,

@@ -103,7 +103,6 @@ export function splitPublication(bytes: Uint8Array): Split | undefined {
   return { head: bytes.subarray(0, HEAD_BYTES), oneTime }
 }
 
-/** Returns the bundle for a new sender. */
 export function joinBundle(head: Uint8Array, oneTime: Uint8Array | undefined): Uint8Array {
   return oneTime === undefined ? head : concat([head, oneTime])
 }

@@ -158,8 +158,6 @@ export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
   }
 }
 
-// ---- for decryption ---------------------------------------------------------------------------------------------
-
 export function findOneTime({ oneTime }: Prekeys, id: Uint8Array): OneTimePrekey | undefined {
   return oneTime.find((one) => equalBytes(one.id, id))
 }

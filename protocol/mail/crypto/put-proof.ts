@@ -85,7 +85,6 @@ export async function senderSource(
   return new Reader(await hash.sha256(mailbox, utf8(address))).u16() || 1
 }
 
-/** The data with which a mailbox checks proofs. */
 export interface ProofContext {
   readonly hash: Hash
   readonly ring: KeyRing

@@ -16,7 +16,6 @@ import {
 import { expand, u32 } from './layout.ts'
 import type { HeaderKeys, ReceivingChain, Session, Skipped, Speaking } from './session.ts'
 
-/** The root key, and the first key of the turn's chain. */
 export interface TurnSecrets {
   readonly root: Uint8Array
   readonly chain: Uint8Array
@@ -63,12 +62,9 @@ export async function tagOf(hash: Hash, tags: Uint8Array, salt: Uint8Array): Pro
   return (await hash.hmac(tags, salt)).subarray(0, salt.length)
 }
 
-// ---- sending ----------------------------------------------------------------------------------------------------
-
 export interface SendingStep {
   readonly session: Session
   readonly speaking: Speaking
-  /** The key of the message that is being sent. */
   readonly messageKey: Uint8Array
   readonly number: number
 }
@@ -107,8 +103,6 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   }
   return { ...session, turn, root: secrets.root, phase: speaking }
 }
-
-// ---- receiving --------------------------------------------------------------------------------------------------
 
 async function step(hash: Hash, key: Uint8Array) {
   return {

@@ -44,8 +44,6 @@ function readList<T>(reader: Reader, read: () => T): T[] {
 /** Copies the bytes, because a view would keep the whole buffer alive. */
 const copy = (reader: Reader, length: number) => reader.bytes(length).slice()
 
-// ---- prekeys ----------------------------------------------------------------------------------------------------
-
 export function packPrekeys({ signed, oneTime, remembered }: Prekeys): Uint8Array {
   const writer = new Writer(4_096).u8(VERSION)
   list(writer, signed, ({ seed, madeHour, endHour, eraseHour }) =>
@@ -75,8 +73,6 @@ export function unpackPrekeys(bytes: Uint8Array): Prekeys | undefined {
     return { signed, oneTime, remembered }
   })
 }
-
-// ---- correspondences --------------------------------------------------------------------------------------------
 
 export function packCorrespondence({ peer, life, mailbox, sessions }: Correspondence): Uint8Array {
   const writer = new Writer(8_192).u8(VERSION).bytes(peer).bytes(u48(life))

@@ -159,8 +159,6 @@ async function sealLater(
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
 }
 
-// ---- limits -----------------------------------------------------------------------------------------------------
-
 /** Adds or replaces the session as the last used one, and applies the limits. */
 export function withSession(correspondence: Correspondence, session: Session, nowMs: number): Correspondence {
   const others = correspondence.sessions.filter(({ id }) => !equalBytes(id, session.id))

@@ -126,8 +126,6 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
     this.#emit({ kind: 'ended', reason })
   }
 
-  // ---- from the mailbox ---------------------------------------------------------------------------------------
-
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
     if (!this.#socket.hears(socket)) return
     if (bytes.length > MAILBOX_MESSAGE_BYTES_MAX) return this.#drop('too-large')
@@ -177,8 +175,6 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
       this.#drop('over-window')
     }
   }
-
-  // ---- to the mailbox -----------------------------------------------------------------------------------------
 
   #flush(): void {
     while (this.#socket.socket !== undefined && this.#states.unsentAcks > 0)

@@ -40,7 +40,6 @@ export type MailboxClientEffect =
       readonly pass: string
     }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
-  /** The mailbox has renewed the pass. */
   | { readonly kind: 'passRenewed'; readonly pass: string }
   /** Connected, for the first time or again. With the number of stored envelopes and of one-time prekeys left. */
   | { readonly kind: 'ready'; readonly stored: number; readonly oneTimeLeft: number }

@@ -11,7 +11,6 @@ import type { SocketRates } from './config.ts'
 import { MAILBOX_INVALID_FRAMES_MAX, MAILBOX_REFUSALS_BURST } from './limits.ts'
 
 export interface CallerRecord {
-  /** True for the owner, false for a sender. */
   readonly isOwner: boolean
   /** The origin and network that proof of work is made for, as a hash. */
   readonly audience: Uint8Array

@@ -76,7 +76,6 @@ export class Reading {
     }
   }
 
-  /** Returns undefined if the bytes are not a valid position. */
   static from(reader: Reader): Reading | undefined {
     if (reader.remaining < READING_BYTES) return undefined
     const reading = Reading.fromStart()
@@ -101,7 +100,6 @@ export function encodeCursor({ incarnation, reading }: Cursor): Uint8Array<Array
   return to.done()
 }
 
-/** Returns undefined if the bytes are not a cursor. */
 export function decodeCursor(bytes: Uint8Array): Cursor | undefined {
   if (bytes.length !== CURSOR_BYTES) return undefined
   const reader = new Reader(bytes)

@@ -64,7 +64,6 @@ export class Owner {
     this.#bytes += head.bytes
   }
 
-  /** Removes a deleted envelope from those in flight. */
   forget(head: EnvelopeHead): void {
     if (!this.reading.has(head)) return
     this.#envelopes--

@@ -4,7 +4,6 @@
 import { PRIORITIES } from '../../core/priority-queue.ts'
 import { addTally, type ByPriority, type MailCounts, NO_MAIL_COUNTS } from './counters.ts'
 
-/** The current contents of a mailbox. */
 export interface MailGauges {
   readonly envelopes: number
   readonly bytes: number
@@ -37,7 +36,6 @@ export const NO_MAIL: MailTotals = {
   },
 }
 
-/** Adds the statistics of two mailboxes, or two totals. */
 export function addTotals(a: MailTotals, b: MailTotals): MailTotals {
   const sum = (priority: keyof ByPriority) => a.gauges.byPriority[priority] + b.gauges.byPriority[priority]
   const [critical, high, normal, low] = PRIORITIES.map(sum) as [number, number, number, number]

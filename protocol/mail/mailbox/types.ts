@@ -39,7 +39,6 @@ export interface EnvelopeStore {
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void
   /** Returns the stored counts, or undefined before the first deletion. */
   counts(): MailCounts | undefined
-  /** Returns undefined if the envelope is not stored. */
   envelope(head: EnvelopeHead): Uint8Array | undefined
 }
 
@@ -121,13 +120,10 @@ export type MailboxEffect<Origin> =
 
 export interface Page {
   readonly envelopes: readonly StoredEnvelope[]
-  /** Where the next page begins. */
   readonly cursor: Uint8Array
-  /** True if there is a next page now. */
   readonly more: boolean
 }
 
-/** A request for a one-time prekey. */
 export interface PrekeyDraw {
   /** As in `EnvelopeHead`. */
   readonly source: number | undefined

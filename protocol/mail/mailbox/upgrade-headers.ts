@@ -32,7 +32,6 @@ export function offeredHello(offered: string | null | undefined): HelloFrame | '
   return 'none'
 }
 
-/** Decodes a hello from base64url. Returns undefined if it is invalid. */
 export function helloOf(encoded: string): HelloFrame | undefined {
   const bytes = fromBase64url(encoded)
   const frame = bytes && tryDecodeMail(bytes)

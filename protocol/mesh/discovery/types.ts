@@ -6,7 +6,6 @@ import type { Random } from '../../core/machine-interface.ts'
 export type Bits = string
 
 export interface DiscoveryConfig {
-  /** This node's id. */
   readonly self: Uint8Array
   readonly random: Random
   /** Number of direct connections of all kinds, including those being made. */
@@ -46,7 +45,6 @@ export type DiscoveryEffect =
   | { readonly kind: 'leave'; readonly room: Bits }
   /** Change this node's metadata in the room. */
   | { readonly kind: 'setKeeper'; readonly room: Bits; readonly isKeeper: boolean }
-  /** Make a direct connection to a member of this room. */
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
   /** Close the link, unless the application uses it. */
   | { readonly kind: 'letGo'; readonly peer: string }

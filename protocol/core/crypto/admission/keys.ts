@@ -68,7 +68,7 @@ export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRin
   return { current, previous: previous && (await edgeKeys(hash, previous)) }
 }
 
-/** Throws RangeError, as the next one does. */
+/** Throws RangeError if the secret is missing or invalid. */
 export function requiredSecret(name: string, text: string | undefined): Uint8Array {
   const secret = optionalSecret(name, text)
   if (secret === undefined)

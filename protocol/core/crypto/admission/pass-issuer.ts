@@ -17,7 +17,6 @@ import type { ReplayCache } from './replay-cache.ts'
 
 export const PASS_REQUEST_BYTES = CHALLENGE_BYTES + STAMP_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
-/** The keys and functions that the decision needs. */
 export interface PassIssuer {
   readonly hash: Hash
   readonly signatures: Signatures

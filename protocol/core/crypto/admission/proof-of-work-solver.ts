@@ -12,7 +12,6 @@ export interface Sha256Block {
   compress(from: Int32Array, to: Int32Array): void
 }
 
-/** Returns the compression function of SHA-256. */
 export function sha256Block(): Sha256Block {
   const initial = new Int32Array(8)
   const constants = new Int32Array(64)
@@ -71,7 +70,6 @@ export function sha256Block(): Sha256Block {
 export interface StampSearcher {
   /** Makes this many tries. Returns true when all puzzles are solved. */
   step(tries: number): boolean
-  /** Number of solved puzzles. */
   solved(): number
   /** Returns the stamp, with zeros for unsolved puzzles. */
   stamp(): Uint8Array<ArrayBuffer>

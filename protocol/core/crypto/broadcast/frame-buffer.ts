@@ -44,7 +44,6 @@ export class FrameBuffer {
     return this.#held.length
   }
 
-  /** When the first frame expires. */
   get wakeAtMs(): number | undefined {
     return this.#held.at(0)?.untilMs
   }

@@ -55,7 +55,6 @@ export class GroupSession {
     return next
   }
 
-  /** A member joined, or came back. */
   arrived(member: string, nowMs: number): Promise<Effects> {
     return this.#queue(async () => {
       if (member === this.#self) return []

@@ -51,8 +51,6 @@ export function head(type: MessageType): Uint8Array {
   return concat([MAGIC, Uint8Array.of(TYPE[type], NO_FLAGS)])
 }
 
-// ---- the handshake ------------------------------------------------------------------------------------------------
-
 export function writeM1(random: Uint8Array, publicKey: Uint8Array): Uint8Array {
   return concat([head('m1'), random, publicKey])
 }

@@ -138,8 +138,6 @@ export class PathJoiner {
   }
 }
 
-// ---- messages -----------------------------------------------------------------------------------------------------
-
 /** A join and its answer have the same layout. */
 interface Joining {
   readonly path: number

@@ -94,7 +94,6 @@ export class Responder {
     return { kind: 'answer', m2 }
   }
 
-  /** Our proof of identity. */
   async #proof(h2: Uint8Array): Promise<Uint8Array> {
     const { identity } = this.#answering
     const { publicKey } = identity.key

@@ -73,7 +73,6 @@ export class KeyUpdater {
     return this.#offered.body
   }
 
-  /** Returns the offer as a record if it is time for one. */
   async offerIfDue(nowMs: number): Promise<RekeyAnswer> {
     const body = this.due(nowMs) ? await this.offer() : undefined
     return body === undefined ? { kind: 'nothing' } : { kind: 'send', type: 'rekeyOffer', body }

@@ -94,7 +94,6 @@ export class RecordReceiver {
     this.#fresh = new EpochKeys(secret, this.#keys.generation + 1, 0)
   }
 
-  /** Erases keys that are old enough. */
   sweep(nowMs: number): void {
     for (const { keys, untilMs } of this.#old) if (nowMs >= untilMs) keys.erase()
     this.#old = this.#old.filter(({ untilMs }) => nowMs < untilMs)

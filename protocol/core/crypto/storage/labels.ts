@@ -4,9 +4,7 @@ import { utf8 } from '../../wire/bytes.ts'
 
 /** For the signing key, which the PeerId comes from. */
 export const IDENTITY_LABEL = utf8('waypost/1 identity')
-/** For backups. */
 export const IDENTITY_BACKUP_LABEL = utf8('waypost/1 identity backup')
-/** For identity records. */
 export const KEPT_IDENTITY_LABEL = utf8('waypost/1 kept identity')
 export const STORED_PLACES_LABEL = utf8('waypost/1 stored places')
 export const STORED_VALUES_LABEL = utf8('waypost/1 stored values')

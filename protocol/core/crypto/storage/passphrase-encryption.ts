@@ -9,7 +9,6 @@ import type { Subtle } from '../subtle-crypto.ts'
 import { SIZES, type Suite } from '../suite.ts'
 import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from './limits.ts'
 
-/** The functions that encryption needs, from the host. */
 export interface StorageCrypto {
   readonly subtle: Subtle
   readonly suite: Suite

@@ -8,7 +8,6 @@ import { IDENTITY_LABEL } from './labels.ts'
 
 export const ROOT_SEED_BYTES = 32
 
-/** Derives the identity from the root that its device keeps. */
 export async function identityFromRoot(
   suite: Pick<Suite, 'hash' | 'signatures'>,
   root: Uint8Array,
