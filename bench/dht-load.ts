@@ -50,7 +50,6 @@ const recordOf = (value: Uint8Array) => encodeValue({ code: SHA2_256, ttlSeconds
 const noise = new Uint8Array(VALUE_BYTES).map(() => Math.random() * 256)
 let made = 0
 
-/** Returns entries with distinct values. */
 export function newEntries(count: number): Entry[] {
   return Array.from({ length: count }, () => {
     const value = noise.slice()

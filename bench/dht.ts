@@ -18,9 +18,7 @@ import { type Server, withServers } from './server.ts'
 
 const KEYS = 100_000
 const KEYS_OF_A_LOOK = 5_000
-/** Requests at the same time. */
 const IN_FLIGHT = 64
-/** Calls at the same time while the tables are filled. */
 const FILLING = 4
 const ENTRIES = 16
 const PROVIDED_KEYS = 1_024

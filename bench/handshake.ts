@@ -68,7 +68,6 @@ class Rounds {
     return { cpuMs: cpuMs / times, wallMs: wallMs / times }
   }
 
-  /** Returns one cost for each round. */
   #figures(column: Column, operation: Operation): readonly Cost[] {
     return this.#costs.get(keyOf(column, operation))!
   }

@@ -14,7 +14,6 @@ const SETTLE_MS = 300
 
 let made = 0
 
-/** Opens new rooms with one member each, and returns these members. */
 async function open(server: Server, rooms: readonly string[]): Promise<Member[]> {
   return abreast(rooms, ABREAST, (room) => enter(server, room, 0))
 }

@@ -39,7 +39,6 @@ export interface LoadedMailbox {
   drain(count: number, way: Way): Promise<void>
 }
 
-/** Opens a mailbox with an access key for contacts, and connects this many senders. */
 export async function openMailbox(server: Server, sockets: number): Promise<LoadedMailbox> {
   const mailbox = server.side === 'ours' ? await OurMailbox.open(server) : new BareMailbox(server)
   await mailbox.connect(sockets)
@@ -49,7 +48,6 @@ export async function openMailbox(server: Server, sockets: number): Promise<Load
 const noise = newEnvelope(ENVELOPE_BYTES)
 let made = 0
 
-/** Returns a new envelope. All envelopes differ. */
 export function envelope(): Uint8Array {
   const bytes = noise.slice()
   new DataView(bytes.buffer).setUint32(0, made++)

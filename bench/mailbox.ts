@@ -14,7 +14,6 @@ import { cpuSeconds } from './process-cost.ts'
 import { hasRedis, Redis } from './redis.ts'
 import { type Server, serve, withServers } from './server.ts'
 
-/** Messages on their way at the same time. */
 const IN_FLIGHT = 32
 const SPREAD = 50
 const LETTERS_PER_SECOND_OF_ROUND = 1_000
@@ -61,7 +60,6 @@ async function perMillion(
   return ((cpuSeconds(server.pid) - before) / letters) * 1e6
 }
 
-/** Takes one item of each list in turn. */
 function interleaved(lists: readonly (readonly Put[])[]): Put[] {
   const [first = []] = lists
   return first.flatMap((_, i) => lists.map((list) => list[i]!))

@@ -71,7 +71,6 @@ class RelayMessage {
   }
 }
 
-/** The members of a server, and the frames that they received in the current measurement. */
 class Traffic {
   readonly server: Server
   readonly rooms: readonly (readonly Member[])[]
@@ -121,7 +120,6 @@ class Traffic {
     this.#arrived = () => {}
   }
 
-  /** Returns the server's CPU time for a million received frames, and their latencies. */
   async measured(work: () => Promise<void>): Promise<Figures> {
     this.heard = 0
     this.latenciesMs = []

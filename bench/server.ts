@@ -178,7 +178,6 @@ const probe :Workerd.Worker = (
 `
 }
 
-/** Resolves with the port of a socket when workerd listens on it. */
 export async function portOf(child: ChildProcess, socket = 'http'): Promise<number> {
   const control = child.stdio[3]
   if (!control || !('on' in control)) throw new Error('workerd has no control pipe')

@@ -28,7 +28,6 @@ export class Prepared {
     this.patch(0, message)
   }
 
-  /** Replaces bytes of the message, from position `at`. */
   patch(at: number, bytes: Uint8Array): void {
     const mask = this.#mask
     for (let i = 0; i < bytes.length; i++) {

@@ -1,6 +1,5 @@
 // A failure of the command line, as its reader needs it.
 
-/** `message` says what is wrong, `hint` what to do next. */
 export class CommandError extends Error {
   readonly hint: string
 

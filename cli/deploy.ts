@@ -35,7 +35,6 @@ export async function deploy(project: Project, dryRun: boolean): Promise<void> {
     )
 }
 
-/** Returns the folder with the built files. */
 async function buildPage(project: Project): Promise<string> {
   const { createBuilder } = await project.vite()
   const builder = await createBuilder({ root: project.folder, logLevel: 'warn' }, null)
@@ -71,7 +70,6 @@ function requireLogin(project: Project): void {
   )
 }
 
-/** Makes the secrets that the deployed Worker does not have yet. */
 function missingSecrets(project: Project, config: readonly string[]): Record<string, string> {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
   const isFirstDeploy = status !== 0 && /Worker .* not found/.test(stderr)

@@ -8,7 +8,7 @@ import { parseEnv } from 'node:util'
 
 export const DEV_VARS = '.dev.vars'
 
-/** A secret as the edge takes it. */
+/** 32 random bytes in base64url, the format that the edge expects. */
 export const newSecret = () => randomBytes(32).toString('base64url')
 
 const DEFAULTS: Readonly<Record<string, () => string>> = {

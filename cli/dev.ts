@@ -15,7 +15,6 @@ const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
 
-/** Runs until the process gets a signal to stop, or until the edge ends. */
 export async function dev(project: Project, port: number | undefined, isShared: boolean): Promise<void> {
   keepDevVars(project.folder)
   const stopped = stopSignal()

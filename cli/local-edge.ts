@@ -14,7 +14,6 @@ export const BUILT_EDGE = dirname(createRequire(import.meta.url).resolve('waypos
 /** workerd listens within a quarter of a second. Later than this, it never will. */
 const START_TIMEOUT_MS = 20_000
 
-/** The settings for a deployment of the edge, from its wrangler.json. */
 export interface EdgeConfig {
   readonly compatibility_date: string
   readonly compatibility_flags: readonly string[]
@@ -47,7 +46,6 @@ export interface LocalEdge {
   stop(): Promise<void>
 }
 
-/** Resolves when the edge listens. */
 export async function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEdge> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-'))
   const config = join(folder, 'config.capnp')

@@ -9,7 +9,6 @@ import { CommandError } from './command-error.ts'
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
 const PAGES = ['index.html', 'vite.config.ts', 'vite.config.js', 'vite.config.mjs', 'vite.config.mts']
 
-/** Where Waypost keeps the state of the local edge and the configuration of deployments. */
 const OWN_FOLDER = '.waypost'
 
 /** The parts of Vite that the commands use. */
@@ -25,7 +24,7 @@ export interface Vite {
   resolveConfig(options: object, command: string): Promise<{ readonly build: { readonly outDir: string } }>
 }
 
-/** In the versions that Waypost itself is tested with. */
+/** Returns the tools with the versions that Waypost is tested with. */
 function toolsToInstall(): readonly string[] {
   const path = fileURLToPath(new URL('../../package.json', import.meta.url))
   const { devDependencies } = JSON.parse(readFileSync(path, 'utf8')) as {
@@ -66,18 +65,15 @@ export class Project {
     return (this.#packageJson().name ?? 'waypost-app').replace(/^@.*\//, '')
   }
 
-  /** Vite as the application has installed it. */
   async vite(): Promise<Vite> {
     return import(pathToFileURL(this.resolve('vite')).href)
   }
 
-  /** Returns the folder into which Vite builds the page. */
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
     const { build } = await (await this.vite()).resolveConfig({ root: this.folder }, command)
     return resolve(this.folder, build.outDir)
   }
 
-  /** Returns the path of a module that the application has installed. */
   resolve(name: string): string {
     const require = createRequire(join(this.folder, 'package.json'))
     try {

@@ -79,7 +79,6 @@ export function stunMessage(type: number, id: string): Buffer {
   return message
 }
 
-/** Returns the attributes of a message by their type. */
 export function stunAttributes(message: Buffer): ReadonlyMap<number, Buffer> {
   const attributes = new Map<number, Buffer>()
   for (let at = HEADER_BYTES; at + 4 <= message.length; ) {

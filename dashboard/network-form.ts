@@ -4,13 +4,11 @@ import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/names.ts'
 import { find, make, setText } from './dom.ts'
 import { addressOf, type PageName } from './router.ts'
 
-/** Reads the network's name from an address. Returns undefined if it is invalid. */
 export function networkIn(rest: string): string | undefined {
   if (rest === '') return DEFAULT_NETWORK
   return isNetworkName(rest) ? rest : undefined
 }
 
-/** A field for the name of the network to show. `onPage` is the page that shows it. */
 export class NetworkForm {
   readonly element: HTMLFormElement
   readonly #input: HTMLInputElement

@@ -26,7 +26,6 @@ export function routeOf(hash: string): Route {
   return { page: 'try', rest: decoded(hash.slice(1)) }
 }
 
-/** The address of a page, and of what is shown on it. */
 export const addressOf = (page: PageName, rest: string): string =>
   rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
 

@@ -29,7 +29,7 @@ const LATER = /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|bl
 export interface ClientBundleOptions {
   /** Sources by the names of their files. */
   readonly entries: Readonly<Record<string, string>>
-  /** Of files that load later. */
+  /** The name pattern of files that load later. */
   readonly chunkNames: string
   /**
    * `page`: minified, with all packages in it. The first file exports what later ones need, so it has no other file before it.

@@ -212,7 +212,7 @@ async function announceWhenHealthy(): Promise<void> {
 process.stdout.write('Starting Waypost …\n')
 await Promise.race([announceWhenHealthy(), exited])
 const code = await exited
-// wrangler has gone; whatever it left behind goes too.
+// wrangler has ended. Kill the processes that it left behind.
 signalGroup(child, 'SIGKILL')
 if (!stopping) {
   process.stderr.write(`${output.kept()}\nThe local edge ended unexpectedly (exit code ${code})\n`)

@@ -33,11 +33,11 @@ function git(...args: string[]): readonly string[] {
   return spawnSync('git', args, { cwd: root, encoding: 'utf8' }).stdout.split('\n').filter(Boolean)
 }
 
-/** Tests of machines, and those edge and client tests that stand with a feature that changed. */
+/** Tests of machines, and the edge and client tests of the features that changed. */
 function quickTests(): readonly string[] {
   const [base = 'HEAD'] = git('merge-base', 'HEAD', 'main')
   const changed = [...git('diff', '--name-only', base), ...git('ls-files', '--others', '--exclude-standard')]
-  // client/mail/outbox.ts is of the feature mail, client/index.ts of the core.
+  // client/mail/outbox.ts belongs to the feature mail, and client/index.ts to the core.
   const code = changed.map((path) => path.split('/')).filter(([, , file]) => file !== undefined)
   const features = new Set(code.map(([, feature]) => feature))
   return globSync('test/**/*.test.ts', { cwd: root }).filter((path) => {

@@ -5,7 +5,6 @@ import { withCore } from '../workers/core/index.ts'
 import { TWO_TURN_SERVICES } from '../workers/core/settings/settings.ts'
 import * as features from '../workers/features.ts'
 
-/** The settings of the core and all features. */
 export const SETTINGS: SettingTable = Object.assign({}, ...withCore(features).map(({ settings }) => settings))
 
 /** Returns a sentence for each problem. */

@@ -6,7 +6,6 @@ import { cpuMilliseconds } from '../process-cost.ts'
 import * as stages from './stage.ts'
 
 declare global {
-  /** Exists in the page that is measured. */
   var handshakes: typeof stages
 }
 

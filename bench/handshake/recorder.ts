@@ -13,7 +13,6 @@ export class Recorder {
     this.suite = this.#recording(real)
   }
 
-  /** Returns the calls since the last `take()`. */
   take(): readonly Call[] {
     const calls = this.#calls
     this.#calls = []
@@ -54,7 +53,6 @@ export class Recorder {
     }
   }
 
-  /** Returns the key with all its functions recorded. */
   #recordingAll<Key extends AeadKey | KemKeyPair | SigningKey>(key: Key): Key {
     const entries = Object.entries(key).map(([name, value]) => [
       name,

@@ -16,7 +16,6 @@ const NOTE_CHARS_MAX = 500
 export interface BlacklistPanelListener {
   /** The blacklist was changed. The page must load its data again. */
   changed(): void
-  /** The edge refused the token. */
   refused(failure: Failure): void
 }
 

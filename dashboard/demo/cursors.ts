@@ -4,7 +4,6 @@ import type { Room } from '../../client/index.ts'
 import { find, make } from '../dom.ts'
 import { nameOf, type Profile } from './profile.ts'
 
-/** Shows our pointer to the others, until the signal fires. */
 export function sharePointer(room: Room<Profile>, signal: AbortSignal): void {
   const page = find(document, '#page-try', HTMLElement)
   const move = ({ clientX, clientY }: PointerEvent) => {

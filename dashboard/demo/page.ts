@@ -40,7 +40,6 @@ let send: ((text: string) => Promise<void>) | undefined
 /** Aborted when we leave. */
 let visit = new AbortController()
 
-/** Leaves the current room, if any, and joins `roomName`. */
 async function enter(): Promise<void> {
   visit.abort()
   visit = new AbortController()

@@ -3,7 +3,6 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Finding } from './finding.ts'
 
-/** Checks that the browser can create a peer connection. */
 export function webrtcFinding(): Finding {
   const [id, title] = ['webrtc', 'WebRTC'] as const
   const advice =

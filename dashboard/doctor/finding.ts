@@ -7,9 +7,7 @@ export interface Finding {
   readonly id: string
   readonly title: string
   readonly state: State
-  /** The observation, and its meaning. */
   readonly what: string
-  /** The next step. Undefined if no step is needed. */
   readonly advice?: string
 }
 
@@ -39,7 +37,7 @@ export function shortAddress(address: string): string {
   const parts = address.split('.')
   if (parts.length === 4) return `${parts[0]}.${parts[1]}.x.x`
   if (!address.includes(':')) return address
-  // Half an IPv6 address is the network of one house.
+  // The first half of an IPv6 address identifies a household, so less is shown.
   return `${address.split(':').slice(0, 2).join(':')}:…`
 }
 

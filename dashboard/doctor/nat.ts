@@ -43,7 +43,6 @@ export function udpOf({ candidates, finished, errors, servers }: Gathered): Udp 
 
 const RELAYED = 'Links go through the relay, and are still encrypted.'
 
-/** The finding for an edge that did not send its list of servers. */
 export const UDP_UNKNOWN: Finding = {
   id: 'udp',
   title: 'UDP, NAT and TURN',

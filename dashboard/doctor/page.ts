@@ -14,7 +14,6 @@ import { turnFinding } from './turn-check.ts'
 const TONES: Readonly<Record<State, Tone>> = { ok: 'good', warn: 'relay', bad: 'bad' }
 const COPIED_FOR_MS = 2_000
 
-/** The elements of the page, once it is shown. */
 interface Parts {
   readonly list: HTMLElement
   readonly verdict: HTMLElement

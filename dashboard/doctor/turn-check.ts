@@ -49,7 +49,6 @@ export async function turnFinding(
   )
 }
 
-/** Resolves to the credentials, or to the reason why the edge gave none. */
 async function credentials(network: string, pass: string) {
   try {
     const response = await fetch(`v1/turn?network=${encodeURIComponent(network)}`, {

@@ -29,7 +29,6 @@ export const adminToken = {
     for (const listener of listeners) listener()
   },
 
-  /** Calls the listener when the token is set or forgotten. */
   listen(changed: () => void): void {
     listeners.push(changed)
   },

@@ -13,7 +13,6 @@ export const TERMS: readonly (readonly [words: string, ms: number | null])[] = [
   ['until somebody takes it off', null],
 ]
 
-/** A menu for the duration of a ban. */
 export function termChoice(id: string): HTMLSelectElement {
   const select = document.createElement('select')
   select.id = id

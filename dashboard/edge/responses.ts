@@ -21,7 +21,6 @@ export interface HistoryPoint
   readonly medianRttMs: number | null
 }
 
-/** The health of a network, as far as the page shows it. */
 export interface NetworkHealth extends Counts<'peers' | 'rooms'> {
   readonly atMs: number
   readonly status: Status
@@ -102,7 +101,6 @@ function readPoint(point: Json): HistoryPoint[] {
   ]
 }
 
-/** Sorts the counts in descending order, and omits zeros. */
 export function readCounts(value: unknown): (readonly [code: string, count: number])[] {
   return Object.entries(record(value))
     .flatMap(([code, counted]) => (numberOr(counted, 0) > 0 ? [[code, numberOr(counted, 0)] as const] : []))

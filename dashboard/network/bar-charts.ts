@@ -69,7 +69,6 @@ export class QueuePanel {
   }
 }
 
-/** Plain words for the codes of refusals. */
 const REFUSALS: Readonly<Record<string, string>> = {
   'rate-limited': 'Too many requests',
   'too-large': 'Larger than allowed',

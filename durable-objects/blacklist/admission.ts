@@ -18,7 +18,7 @@ interface Settings {
 
 /** Shared by all objects of the isolate. */
 const lists = new BlacklistCache()
-/** By the bytes of the peer, which are another array in each object. */
+/** The key is the array of the peer id. Each object has its own array. */
 const judgedAtMs = new WeakMap<Uint8Array, number>()
 
 export class BlacklistAdmission implements PeerAdmission {

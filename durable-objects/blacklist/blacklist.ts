@@ -23,13 +23,12 @@ const HAS_TABLES = "SELECT 1 FROM sqlite_master WHERE name = 'offenders'"
 
 export class Blacklist extends EdgeObject<unknown> {
   readonly #sql = this.ctx.storage.sql
-  /** Versions of this life of the object differ from those of all others. */
+  /** Makes each version differ from the versions before a restart. */
   readonly #life = crypto.randomUUID()
   #changes = 0
   #hasTables = this.#sql.exec(HAS_TABLES).toArray().length > 0
   #loaded: BlacklistMachine | undefined
 
-  /** A room, mailbox or Worker reports what a peer did. */
   offended({ peer, counts }: OffenceReport): void {
     this.#receive({ kind: 'offended', id: peerIdText(peer), counts })
   }

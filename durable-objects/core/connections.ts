@@ -33,8 +33,6 @@ export class Connections implements Members {
     this.#ctx = ctx
   }
 
-  // ---- for the room machine ---------------------------------------------------------------------------------
-
   get count(): number {
     return this.every().size
   }
@@ -68,8 +66,6 @@ export class Connections implements Members {
     return this.connectionOf(member)?.unreadBytes ?? 0
   }
 
-  // ---- for the Durable Object -------------------------------------------------------------------------------
-
   /** Returns undefined if the member was removed. Messages that still come from the socket are ignored. */
   of(socket: WebSocket): Connection | undefined {
     return this.#bySocket.get(socket) ?? this.#load(socket)
@@ -87,7 +83,6 @@ export class Connections implements Members {
     return this.#bySocket
   }
 
-  /** Returns the region that the Worker saw the member in, or ''. */
   regionOf(member: Member): Region | '' {
     const socket = this.connectionOf(member)?.socket
     const tag = socket && this.#ctx.getTags(socket).find((each) => each.startsWith(REGION_TAG))
@@ -105,7 +100,6 @@ export class Connections implements Members {
     return before
   }
 
-  /** Returns the member's socket. */
   remove(member: Member): WebSocket | undefined {
     const connection = this.connectionOf(member)
     if (connection?.member !== member) return undefined

@@ -8,19 +8,14 @@ import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 
 export interface ObjectFeature {
   readonly name: string
-  /** Decides which peers may connect to an object. */
   admit?(object: ConnectedObject): PeerAdmission
-  /** Follows what happens in a room. */
   observeRoom?(room: ObservedRoom): RoomObserver
 }
 
-/** A room or mailbox, as a feature sees it. */
 export interface ConnectedObject {
   readonly ctx: DurableObjectState
-  /** The bindings and settings of the deployment. */
   readonly env: unknown
   readonly network: string
-  /** Closes all connections of a peer. */
   close(peer: Uint8Array, refusal: Refusal): void
 }
 

@@ -127,7 +127,6 @@ export class SignalingRoom extends EdgeObject<Settings> {
     return refused instanceof Promise ? refused.then(enter) : enter(refused)
   }
 
-  /** Closes the connections of a peer. */
   close(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
     for (const member of this.#connections.ofPeer(peer))
       this.#receive({ kind: 'close', member, code, retryAfterMs })

@@ -23,7 +23,7 @@ const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
 const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 const NO_BYTES = new Uint8Array()
-/** After every row. */
+/** Sorts after every row. */
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
 export class SqliteShardStore implements ShardStore {
@@ -54,8 +54,6 @@ export class SqliteShardStore implements ShardStore {
     }
   }
 
-  // ---- records ----------------------------------------------------------------------------------------------
-
   record(slot: Slot, key: Key): RecordRow | undefined {
     const row = this.#statements?.record.get({ slot: SLOTS.indexOf(slot), key })
     return row && { ...row, slot, sequence: wordOf(row.sequence) }
@@ -79,8 +77,6 @@ export class SqliteShardStore implements ShardStore {
         : announcedDown.all({ low: to, high: from, limit, nowMs })
     return rows.map(({ key }) => key)
   }
-
-  // ---- providers --------------------------------------------------------------------------------------------
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
     const row = this.#statements?.provider.get({ key, peer })
@@ -111,8 +107,6 @@ export class SqliteShardStore implements ShardStore {
     if (uses === 0) this.#statements?.removeHead.run({ id })
     else this.#statements?.setUses.run({ id, uses })
   }
-
-  // ---- the rest ---------------------------------------------------------------------------------------------
 
   usage(owner: Uint8Array): ShardUsage {
     return this.#statements?.usage.get({ owner }) ?? NO_USAGE

@@ -50,7 +50,6 @@ export class MailboxConnections {
     return record && this.#hold(socket, record)
   }
 
-  /** The owner's socket, if there is one. */
   owner(): Caller | undefined {
     this.#owner ??= this.#findOwner() ?? 'none'
     return this.#owner === 'none' ? undefined : this.#owner
@@ -76,7 +75,6 @@ export class MailboxConnections {
     this.#waiting.add(caller)
   }
 
-  /** Performs an effect of the machine on the owner's socket, if there is one. */
   perform(effect: Extract<MailboxEffect<unknown>, { kind: 'push' | 'remember' }>): void {
     const owner = this.owner()
     if (owner === undefined) return

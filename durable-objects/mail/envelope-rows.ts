@@ -46,7 +46,6 @@ export class EnvelopeRows {
     return [...empty, ...fresh]
   }
 
-  /** The batches were written to these rows. */
   used(places: readonly number[]): void {
     this.#empty.splice(0, places.length)
     for (const place of places) this.#above = Math.max(this.#above, place)
@@ -74,7 +73,6 @@ export class EnvelopeRows {
     }))
   }
 
-  /** The envelopes were deleted. */
   deleted(touched: readonly Touched[]): void {
     for (const { seqs } of touched) {
       for (const seq of seqs) {

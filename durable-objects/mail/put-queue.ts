@@ -11,7 +11,6 @@ import type { Put, PutOutcome } from '../../protocol/mail/mailbox/types.ts'
 /** Answers the sender. The id is known when the envelope is hashed. */
 export type Answer = (outcome: PutOutcome, id?: Uint8Array) => void
 
-/** Where a put comes from. */
 export interface PutOrigin {
   readonly audience: Uint8Array
   /** The keyed hash of the sender's network address. Undefined if addresses are not limited. */

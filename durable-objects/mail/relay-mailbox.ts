@@ -218,7 +218,6 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     return this.#prekeys.publish(publication)
   }
 
-  /** Returns true if the owner has opened the mailbox. */
   opened(): boolean {
     return this.#owner.opened
   }

@@ -46,6 +46,6 @@ export const oneTimePrekeys = sqliteTable('one_time_prekeys', {
   /** In the order of publishing. The lowest is given out first. */
   place: integer().primaryKey(),
   publication: integer().notNull(),
-  /** With its id and path in it. */
+  /** Includes the id and the path of the prekey. */
   bytes: bytes().notNull(),
 })

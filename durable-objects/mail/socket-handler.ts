@@ -19,7 +19,6 @@ import type { PutForwarder } from './put-forwarder.ts'
 import type { Answer, PutOrigin } from './put-queue.ts'
 
 export interface SocketHandlerHost {
-  /** The id of this mailbox. */
   readonly mailbox: Uint8Array
   readonly rates: SocketRates
   readonly callers: MailboxConnections
@@ -27,7 +26,6 @@ export interface SocketHandlerHost {
   put(request: Uint8Array, origin: PutOrigin, answer: Answer): void
   ack(ids: readonly Uint8Array[]): void
   renewPass(caller: Caller): void
-  /** Closes a connection because of what it sent. */
   expel(caller: Caller, code: RefusalCode): void
   drop(reason: Refusal, caller: Caller): void
 }

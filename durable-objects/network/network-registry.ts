@@ -36,14 +36,11 @@ export class NetworkRegistry extends EdgeObject<Settings> {
     this.#shards = new ShardStatistics(ctx.storage.sql, env.SHARDS, network, everyMs)
   }
 
-  // ---- mailboxes --------------------------------------------------------------------------------------------
-
   /** A mailbox is new, or has changed since it last answered. */
   changed(id: Uint8Array): void {
     this.#mailboxes.changed(id)
   }
 
-  /** An abandoned mailbox is deleted. */
   deleted(id: Uint8Array): void {
     this.#mailboxes.deleted(id)
   }
@@ -51,8 +48,6 @@ export class NetworkRegistry extends EdgeObject<Settings> {
   totals(): Promise<MailTotals> {
     return this.#mailboxes.totals()
   }
-
-  // ---- reports of rooms and shards -----------------------------------------------------------
 
   /** Called by a room, at most once in each period. */
   reportRoom(summary: RoomSummary): void {

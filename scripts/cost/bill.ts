@@ -5,12 +5,11 @@ import type { Usage } from './usage.ts'
 
 const dollarsFor = (meter: Meter, used: number) => (used / 1e6) * PRICES[meter].perMillion
 
-/** Beyond what is included: what one more costs. */
+/** The cost of this usage when the included amounts are used up. */
 export function marginalDollars(usage: Usage): number {
   return METERS.reduce((sum, meter) => sum + dollarsFor(meter, usage[meter]), 0)
 }
 
-/** Returns the cost of usage beyond the plan's included amount of a meter. */
 export function dollarsBeyond(usage: Usage, meter: Meter): number {
   return dollarsFor(meter, Math.max(0, usage[meter] - PRICES[meter].included))
 }

@@ -17,7 +17,7 @@ export interface Application {
   readonly name: string
   /** Visitors a day. */
   readonly users: number
-  /** For each of them and each day. */
+  /** Per visitor and day. */
   readonly visits: number
   readonly hours: number
   readonly messages: number

@@ -29,7 +29,7 @@ export const METERS = Object.keys(PRICES) as readonly Meter[]
 export const SOCKET_MESSAGES_IN_REQUEST = 20
 export const OBJECT_GB = 0.128
 
-/** The Free plan stops at these, each day. */
+/** The daily limits of the Free plan. */
 export const FREE_A_DAY = {
   workerRequests: 100_000,
   objectRequests: 100_000,

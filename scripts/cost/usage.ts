@@ -51,7 +51,6 @@ export const MESH_VISITS = 10
 
 const HOUR_MS = 3_600_000
 
-/** Billed amounts, by meter. */
 export type Usage = Readonly<Record<Meter, number>>
 
 export function sumOf(parts: readonly (readonly [times: number, usage: Usage])[]): Usage {

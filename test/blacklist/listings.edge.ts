@@ -11,7 +11,6 @@ const blacklists = (env as unknown as { readonly BLACKLISTS: DurableObjectNamesp
 export const lists = (peer: Uint8Array, network: string, more: object = {}) =>
   asAdmin('POST', '/network/blacklist', { network, id: peerIdText(peer), reason: 'admin', ...more })
 
-/** Returns the entry of a peer on the blacklist, or undefined. */
 export const listingOf = (peer: Uint8Array, network = 'default') =>
   blacklists.getByName(registryObjectName(network, registryOf(peer))).listing(peer)
 

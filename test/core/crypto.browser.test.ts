@@ -12,7 +12,6 @@ import type * as Meetings from './crypto/meetings.ts'
 import type * as Suites from './crypto/suites.ts'
 
 declare global {
-  /** Exists in test pages. */
   var cryptography: typeof Differential & typeof Disagreements & typeof Meetings & typeof Suites
 }
 

@@ -29,7 +29,6 @@ const edgeAt = (url: string, storage = memoryStorage()) =>
 const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
   mintPass(hash, keys, 'demo', { subject, capabilities: 1, expiresAtMs })
 
-/** Returns the challenge that a request for a pass answers. */
 const challengeIn = (request: string) => readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
 
 /** A server with the answers that a test sets. It counts the requests. */

@@ -33,7 +33,6 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }))
 const both = () => [first.url, second.url]
 const as = (identity: string) => ({ identity, directory })
 
-/** The state of each edge. */
 const edgesOf = (waypost: Waypost) =>
   (reportOf(waypost).edges ?? []).map(({ state, inUse }) => (inUse ? `${state}, in use` : state))
 

@@ -31,7 +31,6 @@ const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Sub
 
 interface Visitor {
   readonly join: JoinFrame
-  /** Signs a request for a pass, by default for the room `lobby`. */
   request(made?: {
     room?: string
     network?: string
@@ -75,7 +74,6 @@ async function enter(join: JoinFrame, pass: string, address?: string): Promise<R
   return RoomSocket.of(await exports.default.fetch(`${ORIGIN}/v1/rooms/lobby`, { headers }), join)
 }
 
-/** Returns the challenge in the close reason of a refused socket. */
 async function challengeOf(socket: RoomSocket): Promise<Challenge> {
   const { code, closed } = await refusedFor(socket)
   const [name, text = ''] = closed.reason.split(' ')

@@ -76,7 +76,6 @@ function withoutRooms(onUpgrade?: (request: IncomingMessage, socket: Duplex) => 
   }, onUpgrade)
 }
 
-/** Returns the error of `join()`. */
 async function joinErrorAt(url: string, options: JoinOptions<object> = {}): Promise<unknown> {
   const waypost = await openClient(url)
   return waypost.join('lobby', options).catch((error: unknown) => error)

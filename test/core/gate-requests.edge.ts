@@ -21,7 +21,6 @@ export async function ask(path: string, { from, headers, ...init }: Asking = {})
   return { status: response.status, headers: response.headers, code: error?.code, error, text }
 }
 
-/** Returns the join frame of a new peer. */
 export const newJoin = () =>
   ({
     kind: 'join',

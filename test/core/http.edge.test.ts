@@ -18,7 +18,6 @@ const ask = async (path: string, init?: RequestInit) => {
   }
 }
 
-/** The names of all Durable Object classes of this edge. */
 const CLASSES = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
 
 describe('GET /health', () => {

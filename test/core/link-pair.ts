@@ -64,7 +64,6 @@ export class Party {
   readonly identity: Identity
   admits: () => boolean = () => true
   link!: SecureLink
-  /** The paths to the other party. */
   readonly paths = new Map<PathName, Path>()
   heard: string[] = []
   drops: string[] = []
@@ -96,7 +95,6 @@ export class Two {
   readonly suite: Suite
   readonly a: Party
   readonly b: Party
-  /** All messages that the carrier received. */
   readonly carried: Carried[] = []
   carrier: Carrier = (carried) => [carried]
   /** The handshake message that a sent with its join, if the room reports its delivery to b. */

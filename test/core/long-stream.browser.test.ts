@@ -32,7 +32,6 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Receives the stream, and checks each byte. */
 function listen(peer: PageClient): Promise<void> {
   return peer.page.evaluate(() => {
     globalThis.progress = { bytes: 0, wrongAt: undefined, ended: false }

@@ -31,7 +31,6 @@ async function isOpen(waypost: Waypost): Promise<void> {
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 }
 
-/** Creates an identity with a mailbox, and returns its id. */
 async function createIdentity(name: string): Promise<string> {
   const waypost = await openClient(edge.url, as(name))
   await isOpen(waypost)

@@ -13,11 +13,9 @@ import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
 declare global {
-  /** Exists in test pages. */
   var stamps: Pick<typeof Stamps, 'makeStamp'> & Pick<typeof Challenges, 'readChallenge'>
 }
 
-/** Measurements of a page during a proof of work. */
 interface Made {
   readonly stamp: number[]
   readonly tookMs: number

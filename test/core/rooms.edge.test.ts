@@ -11,7 +11,6 @@ import { allSettled, joinOf, newPeer, RoomSocket, upgrade } from '../support/edg
 import { offerOf } from '../support/passes.ts'
 import { deployedWith, UNLIMITED } from './rooms.edge.ts'
 
-/** Number of members of the largest room. */
 const CROWD = Number((env as unknown as { CROWD: string }).CROWD)
 
 async function together(room: string, count: number): Promise<RoomSocket[]> {

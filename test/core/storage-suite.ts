@@ -20,7 +20,6 @@ type Changes = Readonly<Record<string, Uint8Array | undefined>>
 const bytes = (...all: number[]) => Uint8Array.from(all)
 export const changesOf = (changes: Changes) => new Map(Object.entries(changes))
 
-/** Returns bytes of the given length. Each seed gives other bytes. */
 export function bytesOf(seed: number, length: number): Uint8Array {
   const value = new Uint8Array(length)
   let state = (seed * 2_654_435_761 + 1) >>> 0
@@ -53,7 +52,6 @@ async function expectCode(code: string, refused: Promise<unknown>): Promise<void
   expectThat(outcome === code, `an error ${code}, not ${outcome}`)
 }
 
-/** Checks for each kind of storage. */
 export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'open'>>>> = {
   'returns what was committed, and nothing that was deleted': async (host) => {
     const { storage, release } = await host.open('alice')

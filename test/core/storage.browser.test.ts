@@ -8,7 +8,6 @@ import { pageScript } from '../support/page-script.ts'
 import { KEPT_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
 
 declare global {
-  /** Exists in these pages. */
   var storages: Pick<
     typeof import('../../client/core/identity/identity-manager.ts'),
     'openKept' | 'identitiesIn'

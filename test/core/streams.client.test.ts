@@ -29,7 +29,6 @@ async function pair(): Promise<{ alice: Member; bob: Member }> {
 const open = (from: Member, to: Member, options = {}) =>
   from.room.channel('test').open({ to: to.waypost.id, ...options })
 
-/** Opens a stream and returns both its ends. */
 async function opened(from: Member, to: Member): Promise<[ByteStream, ByteStream]> {
   const theirs = new Promise<ByteStream>((resolve) => {
     const stop = to.room.channel('test').on('stream', (stream) => {
@@ -50,7 +49,6 @@ async function allOf(readable: ReadableStream<Uint8Array>): Promise<Uint8Array> 
 
 const numbered = (length: number) => Uint8Array.from({ length }, (_, i) => (i * 31 + (i >> 8)) & 255)
 
-/** Returns the error of a broken stream. */
 async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; cause: unknown }> {
   try {
     await failing

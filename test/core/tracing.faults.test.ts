@@ -100,7 +100,6 @@ function expectSound(span: Span): void {
   }
 }
 
-/** Resolves with the spans of a trace when at least this many have arrived. */
 async function spansOfTrace(traceId: string, least: number): Promise<readonly Span[]> {
   const found = () => exports.flatMap(({ spans }) => spans).filter((span) => span.traceId === traceId)
   await expect.poll(() => found().length).toBeGreaterThanOrEqual(least)

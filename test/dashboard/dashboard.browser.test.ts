@@ -28,7 +28,6 @@ async function open(room: string): Promise<DashboardPage> {
   return tab
 }
 
-/** Two tabs that see each other as Alice and Bob. */
 async function pair(): Promise<{ a: DashboardPage; b: DashboardPage }> {
   const room = `dashboard ${++rooms}`
   const [a, b] = await Promise.all([open(room), open(room)])

@@ -63,7 +63,6 @@ export class LargeNetwork {
     this.#waiting = []
   }
 
-  /** Closes the waiting requests, and answers new ones. */
   speakAgain(): void {
     const waiting = this.#waiting ?? []
     this.#waiting = undefined

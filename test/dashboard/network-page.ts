@@ -31,7 +31,6 @@ export class WatchingPage {
     return this.page.locator(selector)
   }
 
-  /** Waits until the graph stops moving. */
   async settled(): Promise<void> {
     await this.find('canvas.graph[data-settled="true"]').waitFor({ timeout: 60_000 })
   }

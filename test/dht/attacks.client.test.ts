@@ -32,7 +32,6 @@ function edgeLies(lie: (path: string, real: () => Promise<Response>) => Promise<
   }
 }
 
-/** Changes the bytes of an answer. */
 const altered =
   (change: (bytes: Uint8Array) => Uint8Array) => async (_: string, real: () => Promise<Response>) => {
     const response = await real()

@@ -10,7 +10,6 @@ import { SHA2_256 } from '../../protocol/dht/types.ts'
 const digest = (n: number) => new Uint8Array(32).fill(n)
 const want = (n: number) => encodeWant({ code: SHA2_256, digest: digest(n) })
 
-/** Returns both ends of a stream. */
 function pair(peer: string) {
   const [there, back] = [
     new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>(undefined, { highWaterMark: 100 }),

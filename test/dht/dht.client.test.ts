@@ -45,7 +45,6 @@ async function nameOf({ id }: DhtPeer, name: string): Promise<string> {
   return peerIdText(await nameKey(hash, parsePeerId(id), new TextEncoder().encode(name)))
 }
 
-/** Records requests to the DHT of the edge. */
 function watchHttp() {
   const fetched: string[] = []
   const real = globalThis.fetch

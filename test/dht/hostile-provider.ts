@@ -9,7 +9,6 @@ import { type DhtPeer, openPeer } from './clients.ts'
 export type Lie = () => Uint8Array | undefined
 
 export interface Liar extends DhtPeer {
-  /** Returns the number of requests that it received. */
   readonly asked: () => number
 }
 
@@ -38,7 +37,6 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
   return { ...peer, asked: () => asked }
 }
 
-/** Returns a block with other bytes than the requested ones. */
 export function wrongBlock(length = 1_000): Uint8Array {
   return new Uint8Array([...encodeBlockHead(length), ...new Uint8Array(length).fill(7)])
 }

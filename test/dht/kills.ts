@@ -11,7 +11,6 @@ import { keyOf } from './sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'
 
 export interface ShardKillTerms {
-  /** Number of times that the edge is killed (`kill -9`), at random moments. */
   readonly kills: number
   readonly seed: number
   readonly print?: (line: string) => void

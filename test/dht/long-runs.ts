@@ -7,6 +7,5 @@ import { killShards } from './kills.ts'
 export const runs: LongRuns = {
   /** Kills the edge while its shards split. */
   kills: { size: 200, run: (kills, options) => killShards({ ...options, kills }) },
-  /** Writes this many values, and reads all of them. */
   records: { size: 1_000_000, run: (records, { print }) => keepMany({ records, print }) },
 }

@@ -45,7 +45,6 @@ export function gets({ page }: PageClient, cid: string, provide = false): Promis
   )
 }
 
-/** Resolves when about this share of the file has arrived. */
 export async function hasGot({ page }: PageClient, share: number): Promise<void> {
   await page.waitForFunction(
     (bytes) => Number(tab.events.at(-1)?.split(' ')[0] ?? 0) >= bytes,

@@ -20,8 +20,6 @@ import { BLAKE3, SHA2_256 } from '../../protocol/dht/types.ts'
 import { digest, hex } from '../core/crypto/golden.ts'
 import { filled, headOf, signedOf, TERMS } from './layouts.ts'
 
-// ---- exact bytes -----------------------------------------------------------------------------------------------
-
 describe('record encoding', () => {
   it('record encoding: a value', () => {
     const value = utf8('waypost')
@@ -73,8 +71,6 @@ describe('record encoding', () => {
     expect(hex(one)).toBe(`${hex(head)}${'02'.repeat(32)}0001${'03'.repeat(32)}`)
   })
 })
-
-// ---- round trips and random input ------------------------------------------------------------------------------
 
 const exactly = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
 const few = fc.uint8Array({ maxLength: 40 })
@@ -153,7 +149,6 @@ const FORMS: Readonly<
   },
 }
 
-/** Decodes a record and encodes it again. Returns undefined if it cannot be decoded. */
 function againOfRecord(bytes: Uint8Array): Uint8Array | undefined {
   const read = readRecord(bytes)
   if (read?.kind === 'value') return encodeValue(read)

@@ -61,7 +61,6 @@ const put = (network: string, name: { key: Key; bytes: Uint8Array }, as: Identit
 const get = (network: string, key: Key, asking: Terms = {}) =>
   ask(network, `records/${peerIdText(key)}`, asking)
 
-/** Returns the stored record of a region, or undefined. */
 async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array | undefined> {
   const request: ShardRequest = { kind: 'get', key }
   const [answer] = await shards.getByName(shardObjectName(network, rootOf(key), site)).ask([request])

@@ -107,7 +107,6 @@ describe('announcement', () => {
   })
 })
 
-/** Returns the record that the edge stores. */
 async function recordOf(url: string, peer: string) {
   const response = await fetch(`${url}/v1/dht/records/${peer}`)
   const signed = readSigned(new Uint8Array(await response.arrayBuffer()))

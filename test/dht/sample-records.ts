@@ -21,7 +21,6 @@ export function verified<T>(record: T): Verified<T> {
   return record as Verified<T>
 }
 
-/** Returns random bytes. Each seed gives other ones. */
 export function noise(seed: number | string, length: number): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(length)
   let state = 0x9e37_79b1
@@ -34,7 +33,6 @@ export function noise(seed: number | string, length: number): Uint8Array<ArrayBu
   return bytes
 }
 
-/** Returns a random key below the prefix. */
 export function keyOf(seed: number | string, prefix = ''): Key {
   const key = noise(`key ${seed}`, KEY_BYTES)
   for (let at = 0; at < prefix.length; at++) {

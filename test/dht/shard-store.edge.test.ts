@@ -14,7 +14,6 @@ import { shardObject } from './shard-objects.edge.ts'
 
 let objects = 0
 
-/** Runs `work` with the storage of a new object. */
 function inStorage<T>(work: (storage: DurableObjectStorage) => T | Promise<T>): Promise<T> {
   return runInDurableObject(shardObject(`stores-${objects++}`, '0000'), (_, { storage }) => work(storage))
 }

@@ -60,7 +60,6 @@ async function send(
   expect(sent.status).toBe(201)
 }
 
-/** Returns a peer that has announced these addresses. */
 async function newPeer(
   addresses: readonly string[],
   capabilities: readonly string[] = [],

@@ -8,7 +8,6 @@ import { pageScript } from '../support/page-script.ts'
 import type * as Comparison from './crypto/comparison.ts'
 
 declare global {
-  /** Only in test pages. */
   var mailCryptography: typeof Differential & typeof Suites & typeof Comparison
 }
 

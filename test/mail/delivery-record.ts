@@ -63,7 +63,6 @@ export class MailRecord {
     this.#endsMs.set(person, ends)
   }
 
-  /** Returns the number of the sender's next message. */
   next(from: string, to: string): number {
     return Math.max(-1, ...this.#of(from, to).sending) + 1
   }

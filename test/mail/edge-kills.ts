@@ -13,7 +13,6 @@ import { CROWDED, sleep } from './traffic/transport.ts'
 
 export interface EdgeTerms {
   readonly clients: number
-  /** Number of times that the first edge is killed. */
   readonly kills: number
   readonly print?: (line: string) => void
 }

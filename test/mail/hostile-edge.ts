@@ -176,7 +176,6 @@ export class HostileEdge {
     return this.drawn(query.has('challenge') ? undefined : joinBundle(box.head, box.oneTime.shift()))
   }
 
-  /** Returns the answer to a request for prekeys, with this bundle. */
   drawn(bundle: Uint8Array | undefined): Answer {
     const challenge = toBase64url(challengeOf(SCOPE.mail, this.lies.bits ?? 1))
     return { status: 200, body: { bundle: bundle === undefined ? null : toBase64url(bundle), challenge } }
@@ -203,7 +202,6 @@ export class HostileEdge {
 /** This body has no end. The edge sends data until the client stops reading. */
 export const ENDLESS = 'endless'
 
-/** The edge's end of a mailbox socket. */
 export class MailboxSocket {
   /** The ids that the owner acknowledged, in base64url. */
   readonly acked: string[] = []
@@ -248,7 +246,6 @@ export class MailboxSocket {
     this.sends(encodeMail(frame))
   }
 
-  /** Sends any bytes as a binary message. */
   sends(bytes: Uint8Array): void {
     const head = Buffer.alloc(bytes.length < 126 ? 2 : bytes.length < 65_536 ? 4 : 10)
     head[0] = 0x82

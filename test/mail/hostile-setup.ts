@@ -21,7 +21,6 @@ afterEach(() => {
 
 export const anIdentity = () => ({ identity: crypto.randomUUID(), directory })
 
-/** Returns a new peer whose mailbox is open. */
 export async function opens(): Promise<MailPeer & { readonly box: Box }> {
   const peer = await openMailPeer(edge.url, anIdentity())
   await hasMailbox(peer)

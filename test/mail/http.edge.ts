@@ -17,7 +17,6 @@ export function put(owner: Pick<MailOwner, 'text' | 'network'>, request: PutRequ
   return post(owner, encodePutRequest(request))
 }
 
-/** Sends a request with a pass of the owner. */
 export async function asOwner(
   owner: MailOwner,
   rest: string,

@@ -15,7 +15,6 @@ import type { PersonSays } from './person.ts'
 import { CROWDED, sleep } from './traffic/transport.ts'
 
 export interface PeopleTerms {
-  /** Number of kills, at random moments. */
   readonly kills: number
   /** Probability that a kill hits the edge: half of the time with a person, else alone. */
   readonly edgeShare: number

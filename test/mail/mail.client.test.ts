@@ -30,7 +30,6 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }))
 const as = (identity: string) => ({ identity, directory })
 const open = (name: string) => openMailPeer(edge.url, as(name))
 
-/** Returns the id of a peer that has a mailbox and is offline. */
 async function awayPeer(name: string): Promise<string> {
   const peer = await open(name)
   await hasMailbox(peer)

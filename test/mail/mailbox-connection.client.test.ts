@@ -26,7 +26,6 @@ afterEach(() => {
   for (const ownerSocket of homes.splice(0)) ownerSocket.host.give({ kind: 'close' })
 })
 
-/** A device of the owner, and the events that it received. */
 class Home {
   readonly envelopes: ReceivedEnvelope[] = []
   readonly told: string[] = []

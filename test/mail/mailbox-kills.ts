@@ -11,7 +11,6 @@ import { Traffic } from './traffic/traffic.ts'
 import { CROWDED, overNetwork, sleep } from './traffic/transport.ts'
 
 export interface KillTerms {
-  /** Number of times that the edge is killed (`kill -9`), at random moments. */
   readonly kills: number
   /** Number of times between two kills that all connections break in the middle of a frame. */
   readonly cutsPerKill: number

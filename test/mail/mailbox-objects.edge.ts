@@ -14,7 +14,6 @@ export function mailboxObject(id: Uint8Array | PeerId, network = 'default', slot
   return bindings.MAILBOXES.getByName(mailboxObjectName(network, id, slot))
 }
 
-/** Returns the registry of a mailbox. */
 export function registryObject(id: Uint8Array, network = 'default'): DurableObjectStub {
   return bindings.REGISTRIES.getByName(registryObjectName(network, registryOf(id)))
 }

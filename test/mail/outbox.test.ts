@@ -203,8 +203,6 @@ describe('outbox: refusals', () => {
   })
 })
 
-// ---- random events ------------------------------------------------------------------------------------------------
-
 const IDS = ['a', 'b', 'c', 'd', 'e']
 const id = fc.constantFrom(...IDS)
 const REASONS = [...(Object.keys(MAIL_REFUSAL) as MailRefusal[]), 'unreachable' as const]

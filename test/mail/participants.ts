@@ -50,7 +50,6 @@ export async function idOf(envelope: Uint8Array): Promise<Uint8Array> {
   return (await envelopeHash(hash, envelope)).slice(0, 16)
 }
 
-/** Returns the proof of a sender that has this access key. */
 export async function accessProof(
   mailbox: Uint8Array,
   accessKey: Uint8Array,
@@ -79,7 +78,6 @@ export async function stampProof(
 
 export type EnvelopeTerms = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>
 
-/** Returns a put from a contact of the owner. */
 export async function contactPut(
   owner: Pick<MailOwner, 'id' | 'accessKey'>,
   { priority = 'normal', ttlS = 3_600, envelope = newEnvelope() }: EnvelopeTerms = {},

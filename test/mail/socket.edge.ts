@@ -69,7 +69,6 @@ export class MailSocket {
     for (const frame of frames) this.sendBytes(encodeMail(frame))
   }
 
-  /** Sends the frames in one message. */
   sendTogether(frames: readonly MailFrame[]): void {
     const to = new Writer().u8(FRAME.batch)
     for (const frame of frames.map(encodeMail)) to.u16(frame.length).bytes(frame)

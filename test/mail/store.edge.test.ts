@@ -29,7 +29,6 @@ function storesOver(storage: DurableObjectStorage): Stores {
   }
 }
 
-/** Runs `work` with the storage of a new object. */
 function inStorage<T>(work: (storage: DurableObjectStorage) => T | Promise<T>): Promise<T> {
   return runInDurableObject(mailboxObject(newPeer()), (_, { storage }) => work(storage))
 }

@@ -16,7 +16,6 @@ interface Received {
 }
 
 declare global {
-  /** In these pages. */
   var call: { waypost: Waypost; room: Room; received: Received[]; end: () => void }
 }
 
@@ -77,7 +76,7 @@ const receivedBy = (page: Page) =>
     globalThis.call.received.map(({ from, hasEnded }) => `${from}${hasEnded ? ' ended' : ''}`),
   )
 
-/** Waits until more pictures come from each, and sound that is no silence. */
+/** Waits until each peer sends more video frames, and audio that is not silent. */
 async function flows(page: Page): Promise<void> {
   const before = await page.evaluate(() => globalThis.call.received.map(({ pictures }) => pictures))
   await page.waitForFunction((before) => {

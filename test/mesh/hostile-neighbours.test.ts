@@ -47,7 +47,6 @@ class Mob {
     expect(this.node.neighbours).toBeLessThanOrEqual(MESH_NEIGHBOURS_MAX)
   }
 
-  /** Advances the time, and wakes the node whenever it wants that. */
   passes(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {

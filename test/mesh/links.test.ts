@@ -17,7 +17,6 @@ beforeEach(() => {
 })
 
 const gives = (input: MeshInput, nowMs: number) => node.receive(input, nowMs)
-/** Adds a link to a node in the bucket of this many shared bits. */
 function links(neighbour: number, bucket: number, nowMs: number): readonly MeshEffect[] {
   const place = random.bytes(32)
   place.set(at(`${'0'.repeat(bucket)}1`).subarray(0, 4))

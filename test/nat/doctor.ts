@@ -15,7 +15,7 @@ const EXPECTED: Readonly<Record<Type, readonly [udp: string, nat: RegExp]>> = {
   'udp-blocked': ['bad', /Cannot be told/],
 }
 
-/** Two STUN servers, as it takes to tell one kind from another. */
+/** It takes two STUN servers to tell the kinds of NAT apart. */
 export const TWO_STUN_SERVERS = {
   ICE_SERVERS: JSON.stringify([{ urls: ['stun:198.51.100.20:3478', 'stun:198.51.100.21:3478'] }]),
 }

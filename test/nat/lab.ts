@@ -18,7 +18,7 @@ const EDGE = `http://${SERVER}:8787`
 const PAGES = `http://${SERVER}:8788`
 const STUN = 'stun:198.51.100.20:3478'
 const EDGE_START_MS_MAX = 90_000
-// No deployment's: a local run's own.
+// Values for local runs only. No deployment uses them.
 const VARS = {
   PASS_SECRET: 'a-secret-of-no-deployment-used-in-tests-only',
   STAMP_BITS: '4',
@@ -147,11 +147,11 @@ export class Lab {
   }
 }
 
-/** With all it started: its process group. */
+/** Ends the whole process group. */
 function end(pid: number): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // Gone already.
+    // The process has already ended.
   }
 }

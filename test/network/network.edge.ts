@@ -30,14 +30,12 @@ export function allRegistries(network: string): readonly DurableObjectStub[] {
 
 type Heard = { reportRoom(summary: RoomSummary): Promise<void> }
 
-/** Sends a summary to its registry, as a room does. */
 export function tell(network: string, summary: RoomSummary): Promise<void> {
   return (registryOf(summary.room, network) as unknown as Heard).reportRoom(summary)
 }
 
 const SILENT: ClientReport = { native: true, delivered: 0, failed: 0, links: [] }
 
-/** Returns a report in a frame, as a client sends it to a room. */
 export function reportFrame(said: ClientReport): Uint8Array {
   return encodeFeatureMessage({ feature: 'network', bytes: encodeReport(said) })
 }

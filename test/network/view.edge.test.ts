@@ -145,19 +145,16 @@ describe('registries that do not answer', () => {
   })
 })
 
-/** Reads server-sent events one by one. */
 class Events {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>
   readonly #decoder = new TextDecoder()
   #text = ''
-  /** The names of all events that were read or skipped. */
   readonly names = new Set<string>()
 
   constructor(stream: ReadableStream<Uint8Array>) {
     this.#reader = stream.getReader()
   }
 
-  /** Returns the next event with this name. */
   async next(name: string): Promise<{ readonly [field: string]: unknown }> {
     for (;;) {
       const end = this.#text.indexOf('\n\n')

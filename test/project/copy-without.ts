@@ -15,7 +15,6 @@ import { join } from 'node:path'
 import { root } from '../../scripts/paths.ts'
 import { withDependents } from './feature-bases.ts'
 
-/** The features that have a folder in one of these layers. */
 export function featuresOf(layers: readonly string[]): readonly string[] {
   const folders = layers.flatMap((layer) => readdirSync(join(root, layer), { withFileTypes: true }))
   const names = folders.filter((entry) => entry.isDirectory()).map(({ name }) => name)
@@ -38,7 +37,6 @@ export function copyWithout(features: readonly string[], layers: readonly string
   return copy
 }
 
-/** Removes the entry points of deleted client features from package.json. */
 function removeEntryPoints(copy: string): void {
   const path = join(copy, 'package.json')
   const manifest = JSON.parse(readFileSync(path, 'utf8'))
@@ -47,7 +45,6 @@ function removeEntryPoints(copy: string): void {
   writeFileSync(path, JSON.stringify(manifest))
 }
 
-/** Removes the bindings of deleted object classes from wrangler.toml. */
 function removeObjectClasses(copy: string): void {
   const path = join(copy, 'wrangler.toml')
   const exported = readFileSync(join(copy, 'workers', 'index.ts'), 'utf8')

@@ -128,7 +128,6 @@ async function chat(url: string): Promise<void> {
   await Promise.all([alice.close(), bob.close()])
 }
 
-/** Returns the address of the app, as `npx waypost dev` prints it. */
 function printedUrl(dev: ChildProcess): Promise<string> {
   let output = ''
   return new Promise((resolve, reject) => {

@@ -17,7 +17,6 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-/** Returns all commands in the `sh` blocks of a section. */
 function commandsIn(section: string): readonly string[] {
   const page = readFileSync(join(root, 'docs', 'operations.md'), 'utf8')
   const text = page.split(`### ${section}\n`)[1]?.split(/^##/m)[0] ?? ''

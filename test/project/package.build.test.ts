@@ -18,7 +18,6 @@ const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
 /** Dependencies of our dependencies that our code does not import: curves for hybrid algorithms, and protobuf for UnixFS. */
 const BROUGHT = ['@noble/curves', 'protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
 
-/** Returns the package of an import specifier, without the path of the file. */
 function packageOf(specifier: string): string {
   return specifier
     .split('/')

@@ -14,7 +14,6 @@ const UNCLEAR = [
 const FORMATS = /\.(ts|tsx|mjs|js|css|toml|md)$/
 const COMMENT = /^\s*(?:\/\*\*?|\*|#)\s(.*)|(?:^|\s)\/\/\s(.*)/
 
-/** Returns the prose of a line. */
 function proseOf(file: string, line: string): string {
   if (file.endsWith('.md')) return line
   const [, block, rest] = line.match(COMMENT) ?? []

@@ -8,7 +8,6 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
 declare global {
-  /** In these pages. */
   var app: typeof import('./app.ts')
 }
 

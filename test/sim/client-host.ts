@@ -89,8 +89,6 @@ export class Client {
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
   }
 
-  // ---- actions of the user -----------------------------------------------------------------------------------
-
   joins(): this {
     this.#give({ kind: 'start' })
     return this
@@ -134,8 +132,6 @@ export class Client {
   get isHere(): boolean {
     return !this.#gone && this.machine.state === 'joined'
   }
-
-  // ---- effects of the machine ----------------------------------------------------------------------------------
 
   #give(input: RoomClientInput): void {
     this.#host.give(input)

@@ -36,7 +36,6 @@ export class DirectLine {
     this.#passes = true
   }
 
-  /** Closes the connection at both ends. */
   closes(): void {
     if (this.#over) return
     this.#over = true

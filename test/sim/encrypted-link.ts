@@ -34,7 +34,6 @@ export interface KeyedLinkOptions {
   readonly keys: Omit<SecureLinkOptions, 'time'>
 }
 
-/** One end of a direct connection. */
 export interface DirectEnd extends Path {
   readonly via: 'webrtc'
 }
@@ -42,7 +41,6 @@ export interface DirectEnd extends Path {
 export class KeyedLink {
   readonly machine: LinkMachine
   readonly secure: SecureLink
-  /** Number of dropped messages, by reason. */
   readonly drops = new Map<string, number>()
   /** How often the link changed to a direct connection. */
   direct = 0

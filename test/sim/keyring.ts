@@ -14,7 +14,6 @@ export interface ClientKeys {
   readonly identity: Identity
   /** Delivers a relayed message as the room does: perhaps twice, late, or never. */
   readonly carried: (arrive: () => void) => void
-  /** Called for each new link. */
   readonly made: (link: KeyedLink) => void
 }
 

@@ -8,7 +8,6 @@ import { schedule } from './schedule.ts'
 export const KINDS = ['town', 'rooms', 'streams'] as const
 export type Kind = (typeof KINDS)[number]
 
-/** The file with the seeds that once failed, by kind. */
 export const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 
 /** Rejects if a check fails. */

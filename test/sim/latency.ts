@@ -47,7 +47,6 @@ export function seededRegion(random: Random): (name: string) => Region {
   return (name) => drawn(random.fork(name)).region
 }
 
-/** Returns the share of all hosts that are in the region. */
 export function peopleIn(region: Region): number {
   return (REGIONS.find((known) => known.region === region)?.weight ?? 0) / 100
 }

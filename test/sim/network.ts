@@ -83,7 +83,6 @@ type Parcel = { readonly data: Uint8Array | string } | { readonly code: number; 
 
 const ABNORMAL = 1006
 
-/** Two ends of one connection. */
 export class Line {
   readonly a: LineEnd
   readonly b: LineEnd

@@ -46,8 +46,6 @@ export class RoomHost implements Members {
     this.#machine = new RoomMachine(this, config)
   }
 
-  // ---- socket events ----------------------------------------------------------------------------------------
-
   connect(socket: RoomSocketPort, join: JoinFrame, nowMs: number): void {
     this.#receive({ kind: 'join', join, grant: new Uint8Array(GRANT_BYTES) }, nowMs, socket)
   }
@@ -93,8 +91,6 @@ export class RoomHost implements Members {
     return broken
   }
 
-  // ---- members, as the machine reads them -------------------------------------------------------------------
-
   get count(): number {
     return this.#connections.size
   }
@@ -123,8 +119,6 @@ export class RoomHost implements Members {
   unreadBytes(member: Member): number {
     return this.#connectionOf(member)?.unreadBytes ?? 0
   }
-
-  // ---- effects of the machine -------------------------------------------------------------------------------
 
   #receive(input: RoomInput, nowMs: number, joining?: RoomSocketPort): void {
     for (const effect of this.#machine.receive(input, nowMs)) {

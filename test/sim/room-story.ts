@@ -33,7 +33,6 @@ export class Town {
   readonly network: Network
   readonly edge: EdgeNode
   readonly random: Random
-  /** The running clients, by name. */
   readonly alive = new Map<string, Client>()
   readonly sent: Sent[] = []
   readonly #keysOf: TownOptions['keysOf']
@@ -61,8 +60,6 @@ export class Town {
   get oldestGhostMs(): number {
     return this.#oldestGhostMs
   }
-
-  // ---- joining and leaving ------------------------------------------------------------------------------------
 
   joins(name: string): Client {
     const life = (this.#lives.get(name) ?? 0) + 1
@@ -106,8 +103,6 @@ export class Town {
   someone(): Client {
     return this.random.pick([...this.alive.values()])
   }
-
-  // ---- messages -------------------------------------------------------------------------------------------------
 
   /** Returns false if the sender does not see the recipient. */
   tells(from: Client, to: Client, lane: Lane, bytes = 0, ttlMs = 300_000): boolean {
@@ -155,8 +150,6 @@ export class Town {
     this.#order.set(lane0, token)
     sent.deliveries++
   }
-
-  // ---- checks ---------------------------------------------------------------------------------------------------
 
   /** Advances the time, and measures how long clients see peers that have gone. */
   runs(ms: number): void {

@@ -7,7 +7,6 @@ import type { Frame, LeftFrame, RosterMember } from '../../protocol/core/wire/fr
 import { toHex } from '../core/wire/notation.ts'
 
 export class RosterView {
-  /** All other members, by address. */
   readonly members = new Map<number, RosterMember>()
   readonly #connections = new Set<string>()
   address: number | undefined

@@ -25,7 +25,7 @@ const SETTLES_MS = 90_000
  * direct connection, the longest resend interval, and a new handshake.
  */
 const ACKNOWLEDGED_MS = 60_000
-/** In calm, new messages are acknowledged within this time. */
+/** Without faults, new messages are acknowledged within this time. */
 const PATH_MS = 20_000
 
 export interface Told {

@@ -44,12 +44,10 @@ export class World {
     return this.#hash.toString(16).padStart(8, '0')
   }
 
-  /** Number of events so far. */
   get ran(): number {
     return this.#ran
   }
 
-  /** Returns the random stream with this name. */
   random(name: string): Random {
     return this.#random.fork(name)
   }
@@ -77,7 +75,6 @@ export class World {
     return this.at(this.#nowMs + ms, run)
   }
 
-  /** Advances the time, and runs all events until then. */
   runs(ms: number): void {
     const untilMs = this.#nowMs + ms
     for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {

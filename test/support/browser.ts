@@ -12,7 +12,6 @@ import { cheapPlacesBundled } from './cheap-node-ids.ts'
 import type * as Sdk from './page-sdk.ts'
 
 declare global {
-  /** In test pages: the SDK. */
   var sdk: typeof Sdk & PageFeatures
   /** The exports of each feature's page-sdk.ts. */
   interface PageFeatures {}
@@ -76,7 +75,6 @@ async function startChromium(): Promise<Browser> {
   })
 }
 
-/** A Chromium, and a server that gives its pages the SDK. */
 export class TestBrowser {
   readonly #browser: Browser
   readonly #server: Server
@@ -115,7 +113,6 @@ export class TestBrowser {
     return this.#open(page.context())
   }
 
-  /** The address of the pages. */
   get url(): string {
     return this.#url
   }
@@ -153,7 +150,6 @@ export class TestBrowser {
     }
   }
 
-  /** Returns the ids of the processes that render pages. */
   async renderers(): Promise<number[]> {
     return (await this.#processes()).filter(({ type }) => type === 'renderer').map(({ id }) => id)
   }

@@ -10,7 +10,6 @@ import { root } from '../../scripts/paths.ts'
 
 export interface PackedPackage {
   readonly tarball: string
-  /** The paths in the package. */
   readonly files: readonly string[]
 }
 

@@ -11,7 +11,6 @@ import { dist, root } from '../../scripts/paths.ts'
 interface Bundle {
   /** The hash of each source file, by path. */
   readonly inputs: Readonly<Record<string, string>>
-  /** The output files, by name. */
   readonly files: Readonly<Record<string, string>>
 }
 

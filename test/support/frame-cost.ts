@@ -14,7 +14,6 @@ interface TraceEvent {
 }
 
 export interface Work {
-  /** Number of drawn frames. */
   readonly frames: number
   /** CPU time for each frame in ms, on the page's thread: in total, and for scripts alone. */
   readonly perFrameMs: number

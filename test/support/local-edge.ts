@@ -68,7 +68,6 @@ export class LocalEdge {
     return join(this.#folder, 'objects')
   }
 
-  /** The process id. Throws if the edge is not running. */
   get pid(): number {
     const { pid } = this.#child ?? {}
     if (pid === undefined) throw new Error('the edge is not up')
@@ -132,7 +131,6 @@ export class LocalEdge {
   }
 }
 
-/** Returns a setting from the top of wrangler.toml. */
 function setting(toml: string, name: string): string {
   const value = new RegExp(`^${name} = "(.*)"`, 'm').exec(toml)?.[1]
   if (value === undefined) throw new Error(`wrangler.toml has no ${name}`)

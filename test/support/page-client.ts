@@ -15,7 +15,6 @@ import { newRoom } from './clients.ts'
 import type { Report } from './report.ts'
 
 export interface Heard {
-  /** The id of the sender. */
   readonly from: string
   /** Long bytes are recorded by their length, because tests measure memory. */
   readonly message: unknown
@@ -90,7 +89,6 @@ export class PageClient {
     )
   }
 
-  /** Resolves when the message has arrived. */
   async hears(message: Plain, timeoutMs = 15_000): Promise<Heard> {
     const handle = await this.page.waitForFunction(
       (json) => tab.heard.find(({ message }) => JSON.stringify(message) === json),
@@ -104,7 +102,6 @@ export class PageClient {
     return this.page.evaluate(() => tab.heard)
   }
 
-  /** All messages that have arrived, in order. */
   async messages(): Promise<readonly unknown[]> {
     return (await this.heard()).map(({ message }) => message)
   }
@@ -129,7 +126,6 @@ export class PageClient {
     )
   }
 
-  /** Resolves when messages to the other take this way. */
   async reaches(other: PageClient, via: Via, timeoutMs = 30_000): Promise<void> {
     await this.page.waitForFunction(
       ([id, via]) => tab.room.peers.find((peer) => peer.id === id)?.via === via,
@@ -168,7 +164,6 @@ export async function openPair(
   return [alice, bob]
 }
 
-/** Resolves when messages between the two take this way. */
 export async function areLinked(one: PageClient, other: PageClient, via: Via): Promise<void> {
   await Promise.all([one.reaches(other, via), other.reaches(one, via)])
 }

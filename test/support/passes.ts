@@ -37,7 +37,6 @@ export async function passFor(subject: Uint8Array, options: TestPass = {}): Prom
   return mintPass(hash, keys, network, { subject, capabilities, expiresAtMs })
 }
 
-/** Returns the subprotocols with which a peer can join. */
 export async function offerOf(join: JoinFrame, options?: TestPass): Promise<string[]> {
   return joinSubprotocols(join, await passFor(join.peer, options))
 }

@@ -32,7 +32,6 @@ export interface Report {
     readonly expiresInMs?: number
   }
   readonly crypto: Readonly<Record<string, string>>
-  /** How many messages were dropped, by reason. */
   readonly drops: Readonly<Record<string, number>>
   readonly mail?: { readonly state: string; readonly outbox: number; readonly inbox: number }
   readonly mesh?: { readonly neighbours: number; readonly held: number }

@@ -7,8 +7,6 @@ export const TOKEN_SECRET = 'a secret of tests that no deployment has'
 export const ACCESS_LEASE_MS = 6_000
 export const CLOSED = { TOKEN_SECRET, ACCESS_LEASE_MS }
 
-/** Returns options for `connect()`. */
 export const withAccess = (access: Access) => ({ token: () => createToken(TOKEN_SECRET, access) })
 
-/** Returns options whose only token expires after this time. */
 export const withAccessFor = (ms: number) => withAccess({ expiresAt: new Date(Date.now() + ms) })

@@ -86,7 +86,6 @@ export class TurnServer {
     return this.#log
   }
 
-  /** Returns the current sessions. */
   async sessions(): Promise<TurnSession[]> {
     const said = await this.#commands('ps')
     return [...said.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({ id, user }))

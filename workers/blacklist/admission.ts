@@ -35,7 +35,6 @@ const lists = new BlacklistCache()
 /** How long a peer without a pass waits if the list cannot be read. A restarted object is usually available again by then. */
 const UNKNOWN_RETRY_MS = 2_000
 
-/** Returns the object that has a peer's listing. */
 export function blacklistOf(c: EdgeContext, network: string, peer: Uint8Array): BlacklistStub {
   return blacklistAt(c, registryObjectName(network, registryOf(peer)))
 }
@@ -44,7 +43,6 @@ function blacklistAt(c: EdgeContext, name: string): BlacklistStub {
   return (c.env as Bindings).BLACKLISTS.getByName(name)
 }
 
-/** Returns all objects that share the blacklist of a network. */
 export function blacklistsOf(c: EdgeContext): readonly BlacklistStub[] {
   return Array.from({ length: REGISTRIES }, (_, number) =>
     blacklistAt(c, registryObjectName(c.get('network'), number)),

@@ -110,7 +110,6 @@ export const blacklist: EdgeFeature = {
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
-/** Returns all listings of the request's network. */
 export async function listingsOf(c: EdgeContext): Promise<readonly PeerListing[]> {
   const lists = await Promise.all(blacklistsOf(c).map((each) => each.listings()))
   return lists.flat()

@@ -12,7 +12,6 @@ const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
 
 const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
 
-/** Returns undefined if the request shows the token of the administrator. */
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
   const wanted = c.get('settings').ADMIN_TOKEN
   if (wanted === undefined)

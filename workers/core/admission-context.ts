@@ -37,7 +37,6 @@ interface KeptRing {
 }
 let kept: KeptRing | undefined
 
-/** The keys that check passes. */
 export interface PassCheck {
   readonly hash: Hash
   readonly ring: KeyRing

@@ -46,7 +46,6 @@ export type Admission =
     }
   | Refused
 
-/** The codes with which a socket is refused for its pass. */
 const PASS_CODES = {
   malformed: 'pass-malformed',
   expired: 'pass-expired',
@@ -56,7 +55,6 @@ const PASS_CODES = {
   'wrong-key': 'pass-foreign',
 } as const satisfies Partial<Record<AdmissionRefusal, RefusalCode>>
 
-/** Returns the code with which a socket is refused for its pass. */
 export function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof PASS_CODES] {
   return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
 }
@@ -101,7 +99,6 @@ export async function issuePass(
   return given
 }
 
-/** Decides on the upgrade request of a peer that joins a room. */
 export async function admitToRoom(c: EdgeContext, room: string): Promise<Admission> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   if (!offersWaypost(offered)) return refused('version-mismatch')

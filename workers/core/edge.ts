@@ -115,7 +115,6 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
   })
 }
 
-/** Checks the network, the caller and the parameters against the description of the route. */
 async function checkRoute(c: EdgeContext, route: Route, feature: EdgeFeature): Promise<Response | undefined> {
   const isPublic = accessMode(c) === 'open' || 101 in route.answers
   const { path = {}, query = {}, access = isPublic ? undefined : feature.access } = route

@@ -92,7 +92,6 @@ export function refuseUpgrade(
   return answer
 }
 
-/** The settings of the deployment are invalid. */
 export class Misconfigured extends Error {
   override readonly name = 'Misconfigured'
 }

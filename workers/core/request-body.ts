@@ -42,7 +42,6 @@ export async function readAtMost(request: Request | Response, most: number): Pro
   return body
 }
 
-/** Parses the body as a JSON object. Returns an empty object if it is not one. */
 export function objectIn(body: Uint8Array): Record<string, unknown> {
   try {
     const value: unknown = JSON.parse(new TextDecoder().decode(body))

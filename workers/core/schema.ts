@@ -33,7 +33,6 @@ export function object<F extends Fields>(fields: F, title?: string): Schema<Obje
   return { ...(title && { title }), type: 'object', properties, required, additionalProperties: false }
 }
 
-/** A field that may be missing. */
 export function optional<T>(schema: Schema<T>): Schema<T> & { optional: true } {
   return { ...schema, optional: true }
 }
@@ -86,7 +85,6 @@ export const perPriority = <T>(schema: Schema<T>) =>
 export const JSON_TYPE = 'application/json'
 export const OCTETS = 'application/octet-stream'
 
-/** The body of a request or an answer. */
 export interface Body {
   readonly description: string
   /** By media type. Undefined: bytes that no schema describes. */

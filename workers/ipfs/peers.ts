@@ -43,7 +43,6 @@ function filtersOf(c: EdgeContext): Filters {
   return { addresses: list('filter-addrs'), protocols: list('filter-protocols') }
 }
 
-/** Returns undefined if the peer is filtered out. */
 export function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
   const { Addrs, Protocols } = peer
   const wantsProtocol =

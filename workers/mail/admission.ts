@@ -107,7 +107,6 @@ export function refuseUnknownDevice(c: EdgeContext): Response {
   return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
 }
 
-/** Returns an error response unless the pass of the request belongs to the owner of the mailbox. */
 export function refuseUnlessOwner(c: EdgeContext, { id }: AddressedMailbox): Response | undefined {
   if (equalBytes(c.get('pass').subject, id)) return undefined
   return refuse(c, 403, 'pass-foreign', 'the pass must belong to the owner of the mailbox')

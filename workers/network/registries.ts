@@ -10,7 +10,6 @@ import type { TopologyPart } from '../../protocol/network/topology.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { within } from '../core/time-limit.ts'
 
-/** The registry object, by the methods that the Worker calls. */
 export interface RegistryStub {
   totals(): Promise<MailTotals>
   /** `mail` is absent if the mailboxes did not answer in time. */
@@ -32,7 +31,6 @@ interface Bindings extends Env, ReportSettings {
 
 export interface Answers<T> {
   readonly answers: readonly T[]
-  /** Registries that did not answer. */
   readonly missing: number
 }
 

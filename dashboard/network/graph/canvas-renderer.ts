@@ -23,7 +23,6 @@ export interface Scene {
   readonly links: readonly LinkGroup[]
   /** The indexes of each region's peers. */
   readonly regions: ReadonlyMap<string, readonly number[]>
-  /** The neighbours of each peer. */
   readonly neighbours: readonly (readonly TopologyLink[])[]
 }
 
@@ -41,7 +40,6 @@ export interface Hull {
   readonly members: number
 }
 
-/** Links that are drawn alike. */
 export interface LinkGroup {
   readonly path: TopologyLink['path']
   readonly width: number

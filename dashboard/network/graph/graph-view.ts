@@ -113,7 +113,6 @@ export class GraphView {
     this.#zoom.scaleBy(select(this.canvas), factor)
   }
 
-  /** Centres the graph and zooms to show all of it. */
   fit(): void {
     this.#isFitted = true
     const { positions } = this.#scene ?? {}

@@ -18,7 +18,6 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-/** Removes the type of a value, for calls that TypeScript refuses. */
 const loosely = (value: unknown) => value as never
 const STRANGER = peerIdText(new Uint8Array(32).fill(9))
 const MIB = 2 ** 20

@@ -85,7 +85,6 @@ describe('stream', () => {
 })
 
 describe('stream from a hostile sender', () => {
-  /** Returns a stream that reads these chunks and accepts all writes. */
   const streamOf = (...chunks: Uint8Array<ArrayBuffer>[]): ByteStream => ({
     readable: new ReadableStream({
       start: (controller) => {

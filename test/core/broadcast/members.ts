@@ -61,7 +61,6 @@ export class Member {
     await this.#perform(this.sealed.heardService(from, service, this.nowMs))
   }
 
-  /** Advances the time, and runs all timers that are due until then. */
   async waits(ms: number): Promise<void> {
     const until = this.nowMs + ms
     for (let at = this.sealed.wakeAtMs; at !== undefined && at <= until; at = this.sealed.wakeAtMs) {
@@ -82,7 +81,6 @@ export class Member {
   }
 }
 
-/** Creates this many members, which all see each other. */
 export async function company(suite: Suite, size: number): Promise<Member[]> {
   const members = await Promise.all(Array.from({ length: size }, (_, number) => Member.of(suite, number + 1)))
   for (const one of members) for (const other of members) if (one !== other) await one.sees(other.id)
@@ -106,7 +104,6 @@ export async function carry(from: Member, members: readonly Member[]): Promise<v
   await carryFrames(from, members)
 }
 
-/** Adds a member. It and the other members see each other. */
 export async function joins(newcomer: Member, members: readonly Member[]): Promise<void> {
   for (const member of members) {
     await member.sees(newcomer.id)

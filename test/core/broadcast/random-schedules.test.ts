@@ -38,7 +38,6 @@ interface Participant {
   readonly links: Map<Participant, Uint8Array[]>
   /** Frames that arrived while it was in the room. */
   readonly came: Set<Said>
-  /** True after it left the room. */
   gone: boolean
 }
 
@@ -66,7 +65,6 @@ class Course {
     }
   }
 
-  /** All peers but one join, and see each other. */
   async fill(): Promise<void> {
     for (let number = 1; number < PEERS; number++) await this.#come(number)
     await this.arrive(true)

@@ -14,7 +14,6 @@ import {
 /** A realistic timestamp. A breaker that iterated over the time since 1970 would never finish. */
 const START = 1_700_000_000_000
 
-/** A breaker, a clock, and calls that take a given time. */
 function scene(config: Partial<typeof BREAKER> = {}) {
   const breaker = new CircuitBreaker({ ...BREAKER, ...config })
   const scene = {

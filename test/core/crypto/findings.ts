@@ -4,7 +4,6 @@ import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
 
 type Bytes = Uint8Array | undefined
 
-/** The differences between two implementations. */
 export class Findings {
   readonly wrong: string[] = []
   /** Number of checks. An empty list of findings proves nothing if no check ran. */

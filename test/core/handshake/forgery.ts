@@ -23,7 +23,6 @@ async function transcriptOf(suite: Suite, m1: Uint8Array, binding: Binding): Pro
   return suite.hash.sha256(NAME, await encodeBinding(suite.hash, binding), m1)
 }
 
-/** Returns an M2 for any M1, with any claim. */
 export async function forgedM2(
   suite: Suite,
   m1: Uint8Array,
@@ -71,7 +70,6 @@ export class Forger {
     return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
   }
 
-  /** Returns an M3 with any content. */
   async m3(m2: Uint8Array, content: (h3: Uint8Array) => Promise<Uint8Array>): Promise<Uint8Array> {
     const { h3, keys } = await this.read(m2)
     return writeM3(await (await this.#suite.aead.key(keys.initiator)).seal(NONCE_0, h3, await content(h3)))

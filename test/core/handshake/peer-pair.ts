@@ -47,7 +47,6 @@ export const dial = (suite: Suite, from: Identity, to: Identity, more: Partial<I
 export const listen = (suite: Suite, identity: Identity, more: Partial<ResponderOptions> = {}) =>
   Responder.listen(suite, { identity, binding: RELAY, ...more })
 
-/** Returns the M2 for an M1, or throws. */
 export async function m2Of(responder: Responder, m1: Uint8Array): Promise<Uint8Array> {
   const answer = await responder.receive(m1)
   if (answer.kind !== 'answer') throw new Error(`no M2 but ${JSON.stringify(answer)}`)
@@ -62,7 +61,6 @@ export interface Met {
   readonly bobs: Session
 }
 
-/** Completes a handshake, or throws. */
 export async function meet(initiator: Initiator, responder: Responder): Promise<Met> {
   const m2 = await m2Of(responder, initiator.m1)
   const told = await initiator.receive(m2)
@@ -78,7 +76,6 @@ export function flipped(bytes: Uint8Array, bit: number): Uint8Array {
   return copy
 }
 
-/** Returns a copy with other bytes from `at` on. */
 export function patched(bytes: Uint8Array, at: number, part: Uint8Array): Uint8Array {
   const copy = bytes.slice()
   copy.set(part, at)

@@ -90,7 +90,6 @@ function talk(town: Town, { minutes, incidentEveryMs, messageEveryMs }: Story): 
   return paths
 }
 
-/** Expects that each message arrived once, and that its sender knows. */
 function expectAllDelivered(town: Town): void {
   town.settles(60_000)
   town.world.runsUntil('all acknowledged', () => town.unsettled.length === 0, 120_000)

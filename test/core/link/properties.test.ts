@@ -68,7 +68,6 @@ interface Sent {
   over: boolean
 }
 
-/** Runs random steps, and records what the checks need. */
 class Story {
   readonly world: World
   readonly sent: Sent[] = []

@@ -69,7 +69,6 @@ export class Side {
     this.machine = new LinkMachine(epoch)
   }
 
-  /** Returns the delivered texts of a lane, in order. */
   texts(lane: Lane): string[] {
     return this.delivered.filter((each) => each.lane === lane).map(({ text }) => text)
   }
@@ -141,7 +140,6 @@ export class World {
     }
   }
 
-  /** Advances the time, and processes all events until then. */
   after(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let next = this.#nextMs(); next <= untilMs; next = this.#nextMs()) {

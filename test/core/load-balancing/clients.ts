@@ -196,7 +196,6 @@ function reported(now: readonly Relay[], clients: number): readonly Relay[] {
   }))
 }
 
-/** Returns the fair share of clients for each relay, by weight. */
 function sharesOf(relays: readonly { readonly weight: number }[], clients: number): number[] {
   const total = relays.reduce((sum, { weight }) => sum + weight, 0)
   return relays.map(({ weight }) => (clients * weight) / total)

@@ -13,7 +13,6 @@ export interface Target extends RelayFacts {
   readonly weight: number
   /** If false, the target is chosen only if no target is well. */
   readonly isWell: boolean
-  /** Number of clients that it has now. */
   readonly inFlight: number
 }
 
@@ -59,7 +58,6 @@ export const STRATEGIES = {
   },
 } as const satisfies Readonly<Record<string, (random: Random) => Strategy>>
 
-/** Returns the targets, the best first. */
 export function byScore<Each extends Target>(targets: readonly Each[], { region }: Client): readonly Each[] {
   const worth = (target: Each) => (target.isWell ? 1_000 : 0) + relayScore(target, region)
   return targets.toSorted((one, other) => worth(other) - worth(one))

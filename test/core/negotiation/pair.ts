@@ -52,7 +52,6 @@ export class Pair {
   nowMs = START_MS
   readonly polite: Party
   readonly other: Party
-  /** True if ICE can find a path. */
   network = true
   loss = 0
   repeat = 0
@@ -213,7 +212,6 @@ export class Pair {
     }
   }
 
-  /** Connects both ends if they have all that they need. */
   #look(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
     if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over) return

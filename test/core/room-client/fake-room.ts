@@ -68,12 +68,10 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
     )
   }
 
-  /** Returns the sent frames of one kind. */
   sent<Kind extends Frame['kind']>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
     return this.frames.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
   }
 
-  /** The room accepts the join, with these members as the roster. */
   welcomes(...members: RosterMember[]): this {
     return this.says(WELCOME, { kind: 'roster', last: true, members })
   }

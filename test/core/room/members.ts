@@ -33,12 +33,10 @@ export class Room {
     }
   }
 
-  /** Returns the member that the room has for this person. */
   memberOf(person: Person): Member | undefined {
     return this.host.ofPeer(person.peer).find(({ session }) => equalBytes(session, person.session))
   }
 
-  /** Returns the metadata that the room has for this person. */
   metadataOf(person: Person): Uint8Array | undefined {
     return this.memberOf(person)?.metadata
   }
@@ -86,8 +84,6 @@ export class Person {
     this.#number = number
   }
 
-  // ---- joining and leaving ----------------------------------------------------------------
-
   /** Joins with a new session, like a reloaded page. An earlier connection closes first. */
   joins(room: Room, as: JoinsAs = {}): this {
     if (this.#room !== undefined) this.closes()
@@ -122,8 +118,6 @@ export class Person {
     if (this.#wellBehaved && this.line?.open === true) this.room.host.ping(this.line, this.room.nowMs)
   }
 
-  // ---- sending ----------------------------------------------------------------------------
-
   sends(frame: Frame): void {
     this.sendsBytes(encode(frame))
   }
@@ -151,8 +145,6 @@ export class Person {
   describes(text: string): void {
     this.sends({ kind: 'metadata', address: 0, metadata: utf8(text) })
   }
-
-  // ---- receiving --------------------------------------------------------------------------
 
   get address(): number {
     if (this.view.address === undefined) throw new Error('was never welcomed')
@@ -249,7 +241,6 @@ export function expectGone(person: Person, reason: LeftReason): void {
   }
 }
 
-/** Expects a refusal frame with this reason, and then a close with its code. */
 export function expectClosed(person: Person, code: number, reason: string): void {
   expect(person.heard.at(-1)).toEqual({ kind: 'refusal', code: reason, refusedType: 0, retryAfterMs: 0 })
   expect(person.line?.closedWith).toEqual({ code, reason })

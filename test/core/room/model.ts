@@ -9,7 +9,6 @@ import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/limits.ts'
 import { frameLike } from '../wire/arbitrary.ts'
 import { Person, type Room } from './members.ts'
 
-/** Number of people in a conversation. */
 export const PEOPLE = 5
 const who = fc.nat(PEOPLE - 1)
 const metadata = fc.oneof(

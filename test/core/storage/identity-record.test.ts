@@ -29,7 +29,6 @@ const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i)
 const deviceKey = () =>
   subtle.importKey('raw', new Uint8Array(32).fill(7), { name: 'AES-GCM' }, false, ['encrypt', 'decrypt'])
 
-/** Returns a copy with one flipped bit. */
 function flipped(bytes: Uint8Array, at: number): Uint8Array {
   const copy = bytes.slice()
   copy[at] = (copy[at] as number) ^ 1

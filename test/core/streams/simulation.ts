@@ -29,7 +29,6 @@ export interface Half {
   ended: boolean
   sawEnd: boolean
   acknowledged: boolean
-  /** True if the other side knows the stream. */
   known: boolean
   /** The failures at the writer and at the reader. */
   readonly failed: [writer: Failure | undefined, reader: Failure | undefined]
@@ -53,7 +52,6 @@ export class Streamer {
   readonly known = new Map<number, Known>()
   readonly drops: DropReason[] = []
   readonly sizes: number[] = []
-  /** If true, reads all data at once. */
   reading = true
   refusing = false
   readonly #world: StreamsWorld

@@ -10,7 +10,6 @@ export interface Block {
   readonly lines: readonly string[]
 }
 
-/** Returns the fenced blocks of a Markdown page. */
 export function blocksOf(page: string): Block[] {
   const blocks: Block[] = []
   let open: { line: number; words: string[]; lines: string[] } | undefined

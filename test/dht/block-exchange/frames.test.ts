@@ -17,7 +17,6 @@ const digest = (n: number) => new Uint8Array(32).fill(n)
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 const join = (...parts: readonly Uint8Array[]) => new Uint8Array(Buffer.concat(parts))
 
-/** Splits the bytes at these positions. */
 function pieces(bytes: Uint8Array, cuts: readonly number[]): Uint8Array[] {
   const at = [0, ...cuts.map((cut) => cut % (bytes.length + 1)).sort((a, b) => a - b), bytes.length]
   return at.slice(1).map((end, i) => bytes.subarray(at[i] as number, end))

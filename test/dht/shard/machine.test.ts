@@ -27,7 +27,6 @@ function reasonOf(answer: ShardAnswer | undefined): string | undefined {
   return answer?.kind === 'refused' ? answer.reason : answer?.kind
 }
 
-/** One shard, and functions that send requests to it. */
 function shard(config: ConstructorParameters<typeof World>[0] = {}) {
   const world = new World(config)
   const ask = (...requests: Parameters<World['ask']>[1][]) => world.ask(ROOT, ...requests)
@@ -237,7 +236,6 @@ describe('shard: overload', () => {
   })
 })
 
-/** Adds records to a leaf until it splits. */
 function fill(world: World, prefix: string): void {
   for (let each = 0; world.machine(prefix).stats(world.nowMs).isLeaf; each++)
     world.ask(prefix, put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)))

@@ -86,7 +86,6 @@ export class Model {
     return live.map(([peer, { head, expiresAtMs }]) => `${peer} ${text(head.bytes)} ${expiresAtMs}`).sort()
   }
 
-  /** Returns the announcements below a prefix, the nearest first. */
   closest(target: Uint8Array, isBelow: (key: Uint8Array) => boolean, nowMs: number): ClosestEntry[] {
     const live = [...this.#kept.values()].filter(
       ({ record, expiresAtMs }) =>

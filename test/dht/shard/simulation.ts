@@ -87,7 +87,6 @@ export class World {
     return call
   }
 
-  /** Calls a shard and waits for its answers. */
   ask(prefix: string, ...requests: readonly ShardRequest[]): readonly ShardAnswer[] {
     const call = this.call(prefix, requests)
     this.settle()
@@ -104,7 +103,6 @@ export class World {
     for (const child of life.children) this.#underWay.push(() => child(undefined))
   }
 
-  /** Runs all alarms that are due. */
   wake(): void {
     for (const prefix of this.prefixes)
       for (let pages = 0; pages < 1_000; pages++) {

@@ -36,7 +36,6 @@ export interface Writing {
   readonly nowMs?: number
 }
 
-/** The state that a host stores. */
 export interface Kept {
   readonly prekeys: Uint8Array
   readonly book: readonly Uint8Array[]
@@ -82,7 +81,6 @@ export class Correspondent {
     this.oneTime = split.oneTime.map(({ bytes }) => bytes.slice())
   }
 
-  /** Returns the bundle that the edge gives to a new sender. */
   drawn(oneTime = true): Uint8Array {
     return joinBundle(this.head, oneTime ? this.oneTime.shift() : undefined)
   }
@@ -136,7 +134,6 @@ export class Correspondent {
     return { prekeys: packPrekeys(this.prekeys), book: this.book.map(packCorrespondence) }
   }
 
-  /** Replaces the state with a stored one, as after a restart. */
   restores({ prekeys, book }: Kept): this {
     const [keys, all] = [unpackPrekeys(prekeys), book.map(unpackCorrespondence)]
     if (keys === undefined || !all.every((one) => one !== undefined)) throw new Error('not what was packed')
@@ -165,7 +162,6 @@ export async function pairOf(suite: Suite, other = suite): Promise<Pair> {
   return { alice: await Correspondent.no(suite, 1), bob: await Correspondent.no(other, 2) }
 }
 
-/** Returns two peers that have received a message from each other. */
 export async function acquainted(suite: Suite, other = suite): Promise<Pair> {
   const { alice, bob } = await pairOf(suite, other)
   await bob.reads(await alice.writes(bob, 'hello'))

@@ -37,7 +37,6 @@ export const idOf = (number: number) => {
 }
 export const numberOf = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(0)
 
-/** Returns an envelope frame whose id is this number. */
 export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {}): EnvelopeFrame {
   return {
     kind: 'envelope',
@@ -81,7 +80,6 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
     return this
   }
 
-  /** Sends all frames in one message. */
   saysTogether(...frames: MailFrame[]): this {
     const messages = messagesOf(frames.map(encodeMail))
     if (messages.length !== 1) throw new Error('more than one message holds')

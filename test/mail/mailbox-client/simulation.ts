@@ -36,7 +36,6 @@ interface Line {
   state: Uint8Array
 }
 
-/** A store in memory that throws while `failing` is true. */
 class FlakyStore implements EnvelopeStore {
   readonly #inner = new MemoryEnvelopeStore()
   failing = false
@@ -92,12 +91,9 @@ export class World {
     return [...this.store.heads()].map(({ id }) => numberOf(id))
   }
 
-  /** The connection of the client, if it has one. */
   get #line(): Line | undefined {
     return this.#lines.find(({ socket }) => socket === this.sockets)
   }
-
-  // ---- actions of tests ---------------------------------------------------------------------------------------
 
   put(priority: Priority, envelopeBytes: number): void {
     const number = ++this.#puts
@@ -114,7 +110,6 @@ export class World {
     this.give({ kind: 'endOfTurn' })
   }
 
-  /** Delivers this many messages in each direction of each connection. */
   arrive(count: number): void {
     for (let i = 0; i < count; i++) {
       for (const line of [...this.#lines]) {
@@ -166,8 +161,6 @@ export class World {
   give(input: MailboxClientInput): void {
     for (const effect of this.ownerSocket.receive(input, this.nowMs)) this.#perform(effect)
   }
-
-  // ---- running both machines ------------------------------------------------------------------------------------
 
   #wake(): void {
     if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.give({ kind: 'wake' })

@@ -184,7 +184,6 @@ export class Box {
     this.machine = this.#live()
   }
 
-  /** Advances the time, and runs each alarm that the machine has set. */
   waits(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let rings = 0; (this.machine.wakeAtMs ?? Number.POSITIVE_INFINITY) <= untilMs; rings++) {

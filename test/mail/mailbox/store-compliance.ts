@@ -13,7 +13,6 @@ export interface Stores {
   again(): Stores
 }
 
-/** Runs a test with new stores. */
 export type InStores = (test: (stores: Stores) => void) => void | Promise<void>
 
 const KIB = 1024

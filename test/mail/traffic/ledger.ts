@@ -68,8 +68,6 @@ export class Ledger {
     this.faults.push(text)
   }
 
-  // ---- senders ----------------------------------------------------------------------------------------------
-
   write(
     fields: Pick<Tracked, 'id' | 'owner' | 'line' | 'sequence' | 'priority'>,
     envelope: Uint8Array,
@@ -108,8 +106,6 @@ export class Ledger {
     this.counts.answeredKnown++
     if (tracked.attempts === 1) this.fault(`${named(tracked)} was known, and had never been put`)
   }
-
-  // ---- owners -----------------------------------------------------------------------------------------------
 
   /** Returns true if the envelope is new to the application. */
   deliver(
@@ -195,8 +191,6 @@ export class Ledger {
       this.counts.taken++
     }
   }
-
-  // ---- at rest ----------------------------------------------------------------------------------------------
 
   /** Compares the ledger with the envelopes on disk while no process runs. */
   compare(onDisk: ReadonlyMap<string, { readonly priority: Priority; readonly bytes: number }>): void {

@@ -58,7 +58,6 @@ export class Traffic {
     return new Traffic(new Ledger(), mailboxes, terms)
   }
 
-  /** Pauses the senders, or lets them continue. */
   pause(paused: boolean): void {
     for (const sender of this.#senders) sender.paused = paused
   }

@@ -58,7 +58,6 @@ export const CROWDED = {
 /** An edge that has not answered for this long is dead. */
 const SILENT_MS = 10_000
 
-/** Over the network, with the functions of Node. */
 export function overNetwork(url: string): Way {
   return {
     async ask(path, { method, headers = {}, body }) {

@@ -70,7 +70,6 @@ export class MeetingWorld {
     return node
   }
 
-  /** Closes the page of a node. */
   goes(node: Node): void {
     this.nodes.delete(node.name)
     for (const bits of [...node.rooms.keys()]) this.#leaves(node, bits)
@@ -187,7 +186,6 @@ export class MeetingWorld {
   }
 }
 
-/** Returns the empty buckets, as the mesh reports them. */
 export function emptyOf(node: Node): readonly number[] {
   const table = new RoutingTable(node.place)
   for (const [other, id] of node.linked) table.add(id, other.place, undefined, 0)

@@ -19,7 +19,6 @@ const TRIES = 6
 export interface Linking {
   has(peer: number, other: number): boolean
   linksOf(peer: number): number
-  /** Whether the peer already has a link in this bucket. */
   isFilled(peer: number, bucket: number): boolean
 }
 
@@ -115,5 +114,4 @@ function setBit(place: Uint8Array, bit: number, value: boolean): void {
   place[bit >>> 3] = value ? byte | mask : byte & ~mask
 }
 
-/** The bucket of a node in which another node is. */
 export const bucketOf = sharedBits

@@ -26,7 +26,6 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'sybils-20': { malice: 'lies', sybilsOfEach: 20, records: 100 },
 }
 
-/** Runs a scenario, and returns its results as text. */
 export function runScenario(name: string, peers: number, seed: number): Readonly<Record<string, string>> {
   const outcome = experiment({ seed, peers, ...SCENARIOS[name] })
   const { ours, textbook } = outcome

@@ -27,7 +27,6 @@ export async function order(edge: LocalEdge, room: string, order: Order): Promis
   if (status !== 204) throw new Error(`the order was answered with ${status}`)
 }
 
-/** Opens the page of the accomplice, and connects it to the room. */
 export async function openAccomplice(browser: TestBrowser, edge: LocalEdge, room: string): Promise<Page> {
   const page = await browser.page()
   const files = await bundled({

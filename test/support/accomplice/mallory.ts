@@ -146,7 +146,6 @@ class Mallory {
   }
 }
 
-/** Connects to the edge. Resolves when the edge accepts the connection. */
 export function conspire(url: string): Promise<void> {
   globalThis.overheard = { opened: {}, heard: [] }
   return new Promise((resolve, reject) => {

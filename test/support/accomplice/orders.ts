@@ -14,9 +14,7 @@ export type Order =
   | { readonly do: 'nothing' }
   /** Send signals between members to the accomplice instead. */
   | { readonly do: 'divert' }
-  /** Deliver each relayed frame twice. */
   | { readonly do: 'double' }
-  /** Swap the two frames of each pair of relayed frames. */
   | { readonly do: 'swap' }
   /** Deliver relayed frames for one member (`for`) also to another (`to`), which gets none of its own. */
   | { readonly do: 'misdeliver'; readonly for: string; readonly to: string }

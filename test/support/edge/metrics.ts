@@ -26,7 +26,6 @@ export class Figures {
     this.families = parsePrometheus(text) as readonly Family[]
   }
 
-  /** Reads the current metrics of this isolate. */
   static read(query = ''): Promise<Figures> {
     return deployedWith({ NETWORK_VIEW: 'open' }, async () => {
       const answer = await exports.default.fetch(`https://edge.example/metrics${query}`)
@@ -58,7 +57,6 @@ export class Figures {
   }
 }
 
-/** Returns the lines that the edge logs while `run` runs. */
 export async function logged(run: () => Promise<unknown>): Promise<readonly string[]> {
   const lines: string[] = []
   const spies = (['log', 'info', 'warn', 'error', 'debug'] as const).map((method) =>

@@ -9,7 +9,6 @@ export interface Spoiling {
   readonly changesWithin?: number
 }
 
-/** Returns a frame that is cut, extended, of another type, or with a few changed bytes. */
 export function mutatedFrame(random: Random, good: Uint8Array, spoiling: Spoiling): Uint8Array {
   const bytes = Uint8Array.from(good)
   switch (random.below(5)) {

@@ -27,7 +27,6 @@ const validators = new WeakMap<object, Validator>()
 /** Errors for unknown routes and methods, which the document does not describe. */
 const UNDESCRIBED = new Set(['not-found', 'method-not-allowed'])
 
-/** Throws an Error that says how the answer differs from the document. */
 export function expectDescribed(method: string, path: string, answer: Response, text: string): void {
   const operation = PATTERNS.find(({ form }) => form.test(path))?.methods[method.toLowerCase()]
   const type = answer.headers.get('Content-Type')?.split(';')[0] ?? ''

@@ -42,7 +42,6 @@ export function newPeer(): Uint8Array {
   return peer
 }
 
-/** Returns the join frame of a peer. */
 export function joinOf(peer = newPeer(), options: Omit<JoinOptions, 'network'> = {}): JoinFrame {
   return {
     kind: 'join',
@@ -54,7 +53,6 @@ export function joinOf(peer = newPeer(), options: Omit<JoinOptions, 'network'> =
   }
 }
 
-/** Sends the upgrade request of a room, with these subprotocols. */
 export async function upgrade(path: string, offered?: readonly string[]): Promise<Response> {
   const headers = new Headers({ Upgrade: 'websocket' })
   if (offered !== undefined) headers.set('Sec-WebSocket-Protocol', offered.join(', '))
@@ -222,7 +220,6 @@ export async function allSettled(members: readonly RoomSocket[]): Promise<void> 
   await Promise.all(open().map((member) => member.settled()))
 }
 
-/** Waits for the refusal, and for the close of the socket. */
 export async function refusedFor(socket: RoomSocket): Promise<{ code: RefusalCode; closed: CloseSeen }> {
   const { code } = await socket.next('refusal')
   return { code, closed: await socket.closing() }

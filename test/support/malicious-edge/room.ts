@@ -83,8 +83,6 @@ export class MaliciousRoom extends SignalingRoom {
     return webSocket
   }
 
-  // ---- frames of the honest room to a member -------------------------------------------------------------------
-
   #carry(frame: Frame, to: Tap): void {
     switch (frame.kind) {
       case 'welcome':
@@ -135,8 +133,6 @@ export class MaliciousRoom extends SignalingRoom {
     const lie = this.#lies.get(peerIdText(member.peer))
     return lie === undefined ? member : { ...member, peer: parsePeerId(lie) }
   }
-
-  // ---- orders --------------------------------------------------------------------------------------------------
 
   #obey(order: Order): void {
     const before = this.#order

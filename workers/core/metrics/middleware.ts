@@ -31,7 +31,6 @@ export async function measure(
   await done
 }
 
-/** Refuses less important requests while the edge is overloaded. */
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
   const priority = c.get('priority')
   const nowMs = Date.now()

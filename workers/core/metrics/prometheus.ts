@@ -61,7 +61,6 @@ export class Histogram {
   }
 }
 
-/** A page of metrics. */
 export class FiguresPage {
   #text = ''
   readonly #common: Labels

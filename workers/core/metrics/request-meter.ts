@@ -22,7 +22,6 @@ export class RequestMeter {
   /** The span of the request, and its parent. Undefined if the request is not traced. */
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
-  /** The error for the log. */
   failure: { readonly of: string; readonly error: unknown } | undefined
   /** True if the request was refused because of overload. That is counted, not logged. */
   wasShed = false

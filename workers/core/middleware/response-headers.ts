@@ -30,7 +30,6 @@ export const COMMON_HEADERS: Readonly<Record<string, string>> = {
   'X-Content-Type-Options': 'nosniff',
 }
 
-/** For answers to preflights. */
 export const PREFLIGHT_HEADERS: Readonly<Record<string, string>> = {
   'Access-Control-Allow-Methods': METHODS.join(','),
   'Access-Control-Allow-Headers': ALLOWED_HEADERS.join(','),

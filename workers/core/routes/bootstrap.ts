@@ -68,7 +68,6 @@ const FIELDS = {
   }),
 }
 
-/** Features add fields to the answer. */
 export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   const parts = features.flatMap(({ bootstrap }) => bootstrap ?? [])
   const fields = Object.assign({}, FIELDS, ...parts.map((part) => part.fields))

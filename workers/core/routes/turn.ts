@@ -16,7 +16,7 @@ import { IceServer as IceServerSchema } from './bootstrap.ts'
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
     summary: 'Get ICE servers, with credentials for TURN',
-    // A connection waits for them, but the relay works without.
+    // A connection waits for the credentials, but the relay works without them.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: 'rooms',

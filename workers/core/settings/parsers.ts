@@ -36,7 +36,6 @@ export function parseCollector(text: string): string | undefined {
   return /^https?:$/.test(protocol) && !username && !password ? text : undefined
 }
 
-/** Returns undefined unless the text is a number from 0 to 1. */
 export function parseShare(text: string): number | undefined {
   const share = Number(text)
   return share >= 0 && share <= 1 ? share : undefined
@@ -65,7 +64,6 @@ export function parseBase(text: string): string | undefined {
   return protocol === 'https:' || protocol === 'http:' ? text.replace(/\/+$/, '') : undefined
 }
 
-/** Returns undefined unless each address is that of a TURN server. */
 export function parseTurnUrls(text: string): readonly string[] | undefined {
   if (text === '') return []
   const urls = text.split(',').map((url) => url.trim())

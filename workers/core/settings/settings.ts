@@ -190,7 +190,7 @@ const SECRETS = {
   TURN_SECRET: secret('the `static-auth-secret` of the servers in `TURN_URLS`', (_, given) => given),
 }
 
-/** The settings of the core. Those of features stand with the features. */
+/** The settings of the core. Each feature declares its own. */
 export const SETTINGS = {
   ...ROOM_SETTINGS,
   ...CLIENTS,
