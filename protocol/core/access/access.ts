@@ -95,7 +95,7 @@ function matches(patterns: readonly string[] | undefined, name: string): boolean
 
 /** The question that the `authorize` hook answers. */
 export interface AccessQuestion {
-  /** The peer's id, proven by its key. */
+  /** The peer's id, proven by its key. Empty for clients of other libraries. */
   readonly peer: string
   readonly network: string
   /** Undefined for mail, the DHT and TURN credentials. */

@@ -3,8 +3,6 @@
 import type { Access } from '../../../protocol/core/access/access.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
 
-export { Blacklist, DhtShard, NetworkRegistry, RelayMailbox, SignalingRoom } from '../../../workers/index.ts'
-
 const users = new Map<string | undefined, Access | false>()
 const edge = edgeWith(async () => ({ files: {}, headers: {} }))({
   authorize: ({ peer, token, room }) =>

@@ -46,6 +46,19 @@ export async function checkAccess(
   if (accessMode(c) === 'open') return undefined
   const peer = peerIdText(subject)
   const need = needOf(c.get('network'), right, c.req.param('room'))
+  const access = await allowedAccess(c, peer, token, need)
+  if (typeof access === 'string') return access
+  // Strangers meet in the rooms of the DHT. They must not learn who the user is.
+  return leaseOf(peer, need.room === undefined ? {} : access)
+}
+
+/** For a closed edge. Resolves to the user's access if it covers the need, or to the reason for a refusal. */
+export async function allowedAccess(
+  c: EdgeContext,
+  peer: string,
+  token: string | undefined,
+  need: AccessNeed,
+): Promise<Access | string> {
   const signed = needsToken(c) ? await verifyToken(token, c.get('settings')) : undefined
   if (typeof signed === 'string') return signed
   const authorize = c.get('authorize')
@@ -56,8 +69,7 @@ export async function checkAccess(
   if (problem !== undefined) return `authorize(): ${problem}`
   const access: Access = { ...signed, ...answer }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
-  // Strangers meet in the rooms of the DHT. They must not learn who the user is.
-  return denialOf(access, need, Date.now()) ?? leaseOf(peer, need.room === undefined ? {} : access)
+  return denialOf(access, need, Date.now()) ?? access
 }
 
 /** Rooms with reserved names serve the DHT, so applications need not list them. */

@@ -35,7 +35,14 @@ export async function verifyToken(token: string | undefined, settings: Settings)
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
       return "the token's `aud` must be the TOKEN_AUDIENCE of this edge"
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return 'the token was revoked'
-    const access = { userId, claims, networks, rooms, rights }
+    const access = {
+      userId,
+      claims,
+      networks,
+      rooms,
+      rights,
+      expiresAt: new Date(Number(payload.exp) * 1_000),
+    }
     const problem = accessProblem(access)
     return problem === undefined ? (access as Access) : `invalid token: ${problem}`
   } catch (error) {
