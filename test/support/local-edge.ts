@@ -50,10 +50,10 @@ export class LocalEdge {
     mkdirSync(edge.objects)
     const worker = await bundled({
       ...workerBundle,
-      entryPoints: { worker: join(repository, entry ?? setting(edge.#toml, 'main')) },
+      stdin: { contents: entryOf(edge.#toml, entry), resolveDir: repository },
       plugins: [cheapPlacesBundled],
     })
-    writeFileSync(join(edge.#folder, 'worker.js'), worker.get('worker.js') ?? '')
+    writeFileSync(join(edge.#folder, 'worker.js'), worker.get('stdin.js') ?? '')
     edge.#configure(vars)
     await edge.up()
     return edge
@@ -190,4 +190,13 @@ export function freePort(): Promise<number> {
       probe.close(() => resolve(typeof address === 'object' && address !== null ? address.port : 0))
     })
   })
+}
+
+/** Returns a module with the exports of `entry`, and the object classes that it leaves out. */
+function entryOf(toml: string, entry = setting(toml, 'main')): string {
+  const classes = [...toml.matchAll(/class_name = "(.*?)"/g)].map(([, name]) => name)
+  return `import * as own from ${JSON.stringify(`./${entry}`)}
+import * as all from './${setting(toml, 'main')}'
+export const { ${classes} } = { ...all, ...own }
+export default own.default`
 }

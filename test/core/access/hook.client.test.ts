@@ -8,7 +8,7 @@ import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
 let edge: LocalEdge
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ entry: 'test/core/access/hook-entry.js', vars: { ACCESS_LEASE_MS } })
+  edge = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts', vars: { ACCESS_LEASE_MS } })
 })
 afterAll(() => edge.stop())
 

@@ -8,7 +8,7 @@ import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
 
 it('revoked user: loses its room and its direct connection', async () => {
   const edge = await LocalEdge.start({
-    entry: 'test/core/access/hook-entry.js',
+    entry: 'test/core/access/hook-worker.edge.ts',
     vars: { ACCESS_LEASE_MS },
   })
   onTestFinished(() => edge.stop())
