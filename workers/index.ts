@@ -11,6 +11,7 @@ export { SignalingRoom } from '../durable-objects/core/signaling-room.ts'
 export { DhtShard } from '../durable-objects/dht/index.ts'
 export { RelayMailbox } from '../durable-objects/mail/index.ts'
 export { NetworkRegistry } from '../durable-objects/network/index.ts'
+export { PeerjsShard } from '../durable-objects/peerjs/index.ts'
 
 EdgeObject.features = Object.values(objectFeatures)
 

@@ -1,0 +1,54 @@
+// The messages of the PeerJS protocol, and the shard of each id.
+
+import { type JsonFields, jsonFields } from '../core/json-socket.ts'
+import { PEERJS_ID_LENGTH_MAX, PEERJS_SHARDS } from './limits.ts'
+
+export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
+export const PEERJS_OPEN = '{"type":"OPEN"}'
+export const PEERJS_ID_TAKEN = '{"type":"ID-TAKEN","payload":{"msg":"ID is taken"}}'
+
+/** Headers of an upgrade, set by the Worker: the id, and a hash of the client's token. */
+export const PEERJS_ID_HEADER = 'X-Waypost-Peerjs-Id'
+export const PEERJS_OWNER_HEADER = 'X-Waypost-Peerjs-Owner'
+
+const CLIENT_TYPES = ['OFFER', 'ANSWER', 'CANDIDATE', 'LEAVE'] as const
+
+export interface PeerjsSignal {
+  readonly type: (typeof CLIENT_TYPES)[number] | 'EXPIRE'
+  readonly src: string
+  readonly dst: string
+  /** The message that `dst` receives. */
+  readonly text: string
+}
+
+export function isPeerjsId(id: unknown): id is string {
+  return (
+    typeof id === 'string' && id.length <= PEERJS_ID_LENGTH_MAX && /^[a-z\d]+(?:[ _-][a-z\d]+)*$/i.test(id)
+  )
+}
+
+export function peerjsShardOf(id: string): string {
+  const hash = [...id].reduce((sum, letter) => (sum * 131 + letter.charCodeAt(0)) % 65_521, 0)
+  return `${hash % PEERJS_SHARDS}`
+}
+
+/** Returns undefined for a message that a client may not send to another. */
+export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
+  const { dst, payload } = fields
+  const type = CLIENT_TYPES.find((known) => known === fields.type)
+  if (type === undefined || !isPeerjsId(dst)) return undefined
+  // The receiving client throws if an offer has no payload.
+  if (type !== 'LEAVE' && typeof jsonFields(payload).connectionId !== 'string') return undefined
+  try {
+    return { type, src, dst, text: JSON.stringify({ type, src, dst, payload }) }
+  } catch {
+    // The payload is nested too deeply.
+    return undefined
+  }
+}
+
+/** Returns the reply to an offer that was not delivered. The client reports `peer-unavailable`. */
+export function peerjsExpiryOf(offer: PeerjsSignal): PeerjsSignal {
+  const message = { type: 'EXPIRE', src: offer.dst, dst: offer.src } as const
+  return { ...message, text: JSON.stringify(message) }
+}
