@@ -12,6 +12,7 @@ export { DhtShard } from '../durable-objects/dht/index.ts'
 export { RelayMailbox } from '../durable-objects/mail/index.ts'
 export { NetworkRegistry } from '../durable-objects/network/index.ts'
 export { PeerjsShard } from '../durable-objects/peerjs/index.ts'
+export { Tracker } from '../durable-objects/tracker/index.ts'
 
 EdgeObject.features = Object.values(objectFeatures)
 
