@@ -1,0 +1,18 @@
+// A raw socket to a route for another library's clients, which records its frames.
+
+import { exports } from 'cloudflare:workers'
+
+export async function compatClient(path: string, headers: Readonly<Record<string, string>> = {}) {
+  const { webSocket: socket } = await exports.default.fetch(`https://edge.example/compat/${path}`, {
+    headers: { Upgrade: 'websocket', ...headers },
+  })
+  if (socket === null) throw new Error(`no socket at ${path}`)
+  const frames: (ArrayBuffer | string)[] = []
+  socket.binaryType = 'arraybuffer'
+  socket.addEventListener('message', ({ data }) => void frames.push(data))
+  const closed = new Promise<string>((resolve) =>
+    socket.addEventListener('close', ({ reason }) => resolve(reason)),
+  )
+  socket.accept()
+  return { socket, frames, closed }
+}
