@@ -1,0 +1,64 @@
+// The awareness states of a room. Clients also send the states of others, so a state belongs to the
+// socket that sent its newest clock first. Clocks survive hibernation, and states do not.
+
+import type { AwarenessEntry } from './frames.ts'
+import { AWARENESS_SOCKET_CLIENTS_MAX, AWARENESS_TIMEOUT_MS } from './limits.ts'
+
+export interface AwarenessClock {
+  readonly client: number
+  readonly clock: number
+}
+
+interface Row<Socket> extends AwarenessClock {
+  readonly socket: Socket
+  readonly heard?: { readonly state: string; readonly atMs: number }
+}
+
+export class AwarenessTable<Socket> {
+  readonly #rows = new Map<number, Row<Socket>>()
+
+  restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
+    for (const { client, clock } of clocks)
+      if (clock > (this.#rows.get(client)?.clock ?? -1)) this.#rows.set(client, { client, clock, socket })
+  }
+
+  clocksOf(socket: Socket): readonly AwarenessClock[] {
+    return [...this.#rows.values()]
+      .filter((row) => row.socket === socket)
+      .map(({ client, clock }) => ({ client, clock }))
+  }
+
+  /** Returns the entries that changed the table. */
+  receive(socket: Socket, entries: readonly AwarenessEntry[], nowMs: number): readonly AwarenessEntry[] {
+    return entries.filter(({ client, clock, state }) => {
+      const row = this.#rows.get(client)
+      const isOwner = row?.socket === socket
+      if (row !== undefined && clock < row.clock) return false
+      if (state === null) return isOwner && this.#rows.delete(client)
+      if (clock === row?.clock && (!isOwner || row.heard !== undefined)) return false
+      if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) return false
+      this.#rows.set(client, { client, clock, socket, heard: { state, atMs: nowMs } })
+      return true
+    })
+  }
+
+  /** Returns the entries that remove the socket's states from the other clients. */
+  leave(socket: Socket): readonly AwarenessEntry[] {
+    const clocks = this.clocksOf(socket)
+    for (const { client } of clocks) this.#rows.delete(client)
+    return clocks.map((clock) => ({ ...clock, state: null }))
+  }
+
+  current(nowMs: number): readonly AwarenessEntry[] {
+    return [...this.#rows.values()].flatMap(({ client, clock, heard }) =>
+      heard !== undefined && nowMs - heard.atMs < AWARENESS_TIMEOUT_MS
+        ? [{ client, clock, state: heard.state }]
+        : [],
+    )
+  }
+
+  /** Returns the sockets whose states were lost in hibernation. */
+  socketsToQuery(): ReadonlySet<Socket> {
+    return new Set([...this.#rows.values()].filter((row) => row.heard === undefined).map((row) => row.socket))
+  }
+}

@@ -1,0 +1,32 @@
+// The limits of a y-websocket room. docs/compat/y-websocket.md lists them for users.
+
+import { KIB, MIB } from '../core/units.ts'
+
+/** A document travels in one frame, and the platform allows 32 MiB. A longer log is compacted. */
+export const UPDATE_LOG_BYTES_MAX = 28 * MIB
+/** A larger result of compaction refuses the update. The gap to the log's limit keeps compaction rare. */
+export const YJS_SNAPSHOT_BYTES_MAX = 24 * MIB
+/** A row of SQLite holds 2 MB on the platform. A longer update takes several rows. */
+export const UPDATE_ROW_BYTES_MAX = MIB
+
+/** Compaction writes the whole document, so a large document waits for more updates. */
+export function isUpdateLogFull(updates: number, bytes: number): boolean {
+  return bytes > UPDATE_LOG_BYTES_MAX || updates > Math.max(500, bytes / KIB)
+}
+
+/** A socket above one of these is closed. */
+export const Y_WEBSOCKET_LIMITS = {
+  socketsMax: 200,
+  frameLengthMax: UPDATE_LOG_BYTES_MAX,
+  // High, because each client sends back every awareness update that it receives.
+  frames: { perSecond: 1_000, burst: 10_000 },
+  // The burst lets a client upload and download a whole document.
+  bytes: { perSecond: 4 * MIB, burst: 64 * MIB },
+} as const
+
+/** A tab passes on the states of its browser's other tabs. Further states are ignored. */
+export const AWARENESS_SOCKET_CLIENTS_MAX = 8
+/** States stay in memory. A larger one is ignored. */
+export const AWARENESS_STATE_BYTES_MAX = 16 * KIB
+/** As in y-protocols. Clients renew their state after half of this time. */
+export const AWARENESS_TIMEOUT_MS = 30_000

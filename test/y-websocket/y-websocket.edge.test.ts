@@ -1,0 +1,89 @@
+// A y-websocket room from inside the runtime: hibernation, rows, and limits.
+
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import { Doc } from 'yjs'
+import {
+  AWARENESS_QUERY,
+  awarenessFrame,
+  parseYjsFrame,
+  syncFrame,
+} from '../../protocol/y-websocket/frames.ts'
+import { deployedWith } from '../core/rooms.edge.ts'
+import { compatClient } from '../support/edge/compat-client.ts'
+
+const objectOf = (room: string) =>
+  (env as unknown as { Y_WEBSOCKET_ROOMS: DurableObjectNamespace }).Y_WEBSOCKET_ROOMS.getByName(
+    `default/${room}`,
+  )
+
+async function open(room: string) {
+  const client = await compatClient(`y-websocket/${room}`)
+  const frames = () => client.frames.map((data) => parseYjsFrame(new Uint8Array(data as ArrayBuffer)))
+  const count = (kind: string) => frames().filter((frame) => frame?.kind === kind).length
+  const entries = () => frames().flatMap((frame) => (frame?.kind === 'awareness' ? frame.entries : []))
+  return { ...client, count, entries }
+}
+
+function keystrokes(count: number): readonly Uint8Array[] {
+  const doc = new Doc()
+  const frames: Uint8Array[] = []
+  doc.on('update', (update) => frames.push(syncFrame('update', update)))
+  for (let i = 0; i < count; i++) doc.getText().insert(i, 'a')
+  return frames
+}
+
+it('y-websocket: after hibernation a new client gets the awareness states, and a close leaves no ghost', async () => {
+  const [alice, bob] = [await open('sleepy'), await open('sleepy')]
+  const entry = { client: 4_000_000_000, clock: 3, state: '{}' }
+  alice.socket.send(awarenessFrame([entry]))
+  await expect.poll(bob.entries).toEqual([entry])
+  // Real clients send back what they receive. The state must still belong to Alice's socket.
+  bob.socket.send(awarenessFrame([entry]))
+  bob.socket.send(AWARENESS_QUERY)
+  await expect.poll(bob.entries).toEqual([entry, entry])
+  await evictDurableObject(objectOf('sleepy'))
+  const carol = await open('sleepy')
+  await expect.poll(() => alice.count('query')).toBe(1)
+  alice.socket.send(awarenessFrame([entry]))
+  await expect.poll(carol.entries).toEqual([entry])
+  await evictDurableObject(objectOf('sleepy'))
+  alice.socket.close(1000)
+  await expect.poll(carol.entries).toEqual([entry, { ...entry, state: null }])
+})
+
+it('y-websocket: an update adds one row, and compaction replaces the first 501', async () => {
+  const alice = await open('rows')
+  for (const frame of keystrokes(510)) alice.socket.send(frame)
+  await expect.poll(() => alice.count('update'), { timeout: 50_000 }).toBe(510)
+  const rows = await runInDurableObject(objectOf('rows'), (_, { storage }) =>
+    storage.sql.exec('SELECT id FROM updates').toArray(),
+  )
+  expect(rows).toHaveLength(10)
+})
+
+it('y-websocket: an update with a gap makes the room request the missing edits', async () => {
+  const alice = await open('gap')
+  for (const frame of keystrokes(2).slice(1)) alice.socket.send(frame)
+  await expect.poll(() => alice.count('state-vector')).toBe(2)
+  expect(alice.count('update')).toBe(0)
+})
+
+it('y-websocket: a socket receives no update after its access has ended', async () => {
+  const expired = await open('expiry')
+  await runInDurableObject(objectOf('expiry'), (_, ctx) => {
+    for (const socket of ctx.getWebSockets())
+      socket.serializeAttachment({ ...socket.deserializeAttachment(), untilMs: 1 })
+  })
+  await evictDurableObject(objectOf('expiry'))
+  const alice = await open('expiry')
+  for (const frame of keystrokes(1)) alice.socket.send(frame)
+  expect(await expired.closed).toBe('lease-ended')
+  expect(expired.count('update')).toBe(0)
+})
+
+it('y-websocket: a setting switches the route off', () =>
+  deployedWith({ COMPAT_Y_WEBSOCKET: 'off' }, async () => {
+    expect(await (await open('off')).closed).toMatch(/COMPAT_Y_WEBSOCKET is off/)
+  }))

@@ -1,0 +1,46 @@
+// Serves unmodified y-websocket clients: docs/compat/y-websocket.md.
+
+import { isRoomName } from '../../protocol/core/names.ts'
+import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
+import { oneOf } from '../../protocol/core/settings/setting-types.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { type CompatObjects, openCompatSocket, refuseSwitchedOff } from '../core/routes/compat-socket.ts'
+import { SOCKET } from '../core/routes/rooms.ts'
+import { networkName, text } from '../core/schema.ts'
+
+interface Bindings extends Env {
+  readonly Y_WEBSOCKET_ROOMS: CompatObjects
+  readonly COMPAT_Y_WEBSOCKET?: string
+}
+
+export const yWebsocket: EdgeFeature = {
+  name: 'y-websocket',
+  objects: { Y_WEBSOCKET_ROOMS: 'YWebsocketRoom' },
+  settings: {
+    COMPAT_Y_WEBSOCKET: oneOf(
+      '`off` refuses [y-websocket](compat/y-websocket.md) clients',
+      ['on', 'off'],
+      'on',
+    ),
+  },
+  routes: {
+    'GET /compat/y-websocket/:room': {
+      summary: 'Sync a Yjs document with a y-websocket client',
+      priority: 'high',
+      path: { room: text({ maxLength: NAME_LENGTH_MAX }) },
+      query: { network: networkName, token: text() },
+      answers: { 101: SOCKET },
+      errors: { 400: ['bad-name'], 404: ['not-found'], 426: ['upgrade-required'] },
+      handler: openSocket,
+    },
+  },
+}
+
+function openSocket(c: EdgeContext): Response | Promise<Response> {
+  const env = c.env as Bindings
+  if (env.COMPAT_Y_WEBSOCKET === 'off') return refuseSwitchedOff(c, 'COMPAT_Y_WEBSOCKET')
+  const room = c.req.param('room') ?? ''
+  if (isRoomName(room)) return openCompatSocket(c, env.Y_WEBSOCKET_ROOMS, room)
+  return refuse(c, 400, 'bad-name', `invalid room name; use up to ${NAME_LENGTH_MAX} characters on one line`)
+}
