@@ -13,6 +13,7 @@ export { RelayMailbox } from '../durable-objects/mail/index.ts'
 export { NetworkRegistry } from '../durable-objects/network/index.ts'
 export { PeerjsShard } from '../durable-objects/peerjs/index.ts'
 export { Tracker } from '../durable-objects/tracker/index.ts'
+export { YWebrtcHub } from '../durable-objects/y-webrtc/index.ts'
 export { YWebsocketRoom } from '../durable-objects/y-websocket/index.ts'
 
 EdgeObject.features = Object.values(objectFeatures)

@@ -1,0 +1,83 @@
+// The y-webrtc topics of one network. Subscriptions are saved only with their sockets, so they
+// survive hibernation, and a crash leaves no stale subscriber.
+
+import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
+import {
+  parseTopicFrame,
+  publishFrame,
+  Y_WEBRTC_PING,
+  Y_WEBRTC_PONG,
+} from '../../protocol/y-webrtc/frames.ts'
+import { areTopicsWithinLimits, Y_WEBRTC_LIMITS } from '../../protocol/y-webrtc/limits.ts'
+import { CompatSockets } from '../core/compat-sockets.ts'
+import { EdgeObject } from '../core/edge-object.ts'
+
+export class YWebrtcHub extends EdgeObject<ProtectionSettings> {
+  readonly #subscribers = new Map<string, Set<WebSocket>>()
+  readonly #sockets = new CompatSockets<readonly string[]>(this.ctx, Y_WEBRTC_LIMITS, (socket, topics) =>
+    this.#unsubscribe(socket, topics),
+  )
+
+  constructor(ctx: DurableObjectState, env: ProtectionSettings) {
+    super(ctx, env)
+    ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
+    for (const socket of this.#sockets.all) this.#index(socket, this.#sockets.savedOf(socket) ?? [])
+  }
+
+  override fetch(request: Request): Response {
+    return this.#sockets.accept(request, connectionsMax(this.env))
+  }
+
+  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+    const text = typeof data === 'string' ? data : ''
+    if (!this.#sockets.charge(socket, text.length)) return
+    const frame = parseTopicFrame(text)
+    if (frame === undefined) this.#sockets.refuse(socket, 'malformed')
+    else if (frame.type === 'ping') this.#sockets.send(socket, Y_WEBRTC_PONG)
+    else if (frame.type === 'publish') this.#publish(frame.topic, frame.dataJson)
+    else if (frame.type === 'subscribe') this.#subscribe(socket, frame.topics)
+    else this.#unsubscribe(socket, frame.topics)
+  }
+
+  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
+    this.#sockets.close(socket, code, reason)
+  }
+
+  override webSocketError(socket: WebSocket): void {
+    this.#sockets.refuse(socket, 'internal')
+  }
+
+  probe(): { readonly topics: number } {
+    return { topics: this.#subscribers.size }
+  }
+
+  #publish(topic: string, dataJson: string): void {
+    const subscribers = this.#subscribers.get(topic)
+    if (subscribers === undefined) return
+    const frame = publishFrame(topic, dataJson, subscribers.size)
+    for (const socket of subscribers) this.#sockets.send(socket, frame)
+  }
+
+  #subscribe(socket: WebSocket, topics: readonly string[]): void {
+    const all = [...new Set([...(this.#sockets.savedOf(socket) ?? []), ...topics])]
+    if (areTopicsWithinLimits(all)) {
+      this.#sockets.save(socket, all)
+      this.#index(socket, all)
+    } else this.#sockets.refuse(socket, 'too-large')
+  }
+
+  #unsubscribe(socket: WebSocket, topics: readonly string[]): void {
+    for (const topic of topics) {
+      const subscribers = this.#subscribers.get(topic)
+      subscribers?.delete(socket)
+      if (subscribers?.size === 0) this.#subscribers.delete(topic)
+    }
+    const left = this.#sockets.savedOf(socket)?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
+    this.#sockets.save(socket, left ?? [])
+  }
+
+  #index(socket: WebSocket, topics: readonly string[]): void {
+    for (const topic of topics)
+      this.#subscribers.set(topic, (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket))
+  }
+}

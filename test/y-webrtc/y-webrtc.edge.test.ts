@@ -1,0 +1,95 @@
+// y-webrtc signaling with raw sockets: subscriptions, hibernation, and hostile frames.
+
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
+import { ADDRESS_CONNECTIONS_MAX } from '../../protocol/core/rate-limit/gateway-limits.ts'
+import { deployedWith } from '../core/rooms.edge.ts'
+import { compatClient } from '../support/edge/compat-client.ts'
+
+const { Y_WEBRTC_HUBS } = env as unknown as { Y_WEBRTC_HUBS: DurableObjectNamespace }
+const published = (topic: string, clients: number) => ({ type: 'publish', topic, data: 'hi', clients })
+
+async function subscriber(first: string, ...others: readonly string[]) {
+  const client = await compatClient('y-webrtc')
+  const send = (frame: object) => client.socket.send(JSON.stringify(frame))
+  const last = () => JSON.parse(`${client.frames.at(-1) ?? null}`)
+  const publish = (topic: string) => send({ type: 'publish', topic, data: 'hi' })
+  send({ type: 'subscribe', topics: [first, ...others] })
+  publish(first)
+  await expect.poll(last).toMatchObject({ topic: first })
+  return { ...client, send, last, publish }
+}
+
+it('y-webrtc: subscriptions and their counts stay right over hibernation', async () => {
+  const alice = await subscriber('a', 'b', ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')))
+  const bob = await subscriber('a', 'b')
+  bob.send({ type: 'unsubscribe', topics: ['a'] })
+  bob.publish('a')
+  await expect.poll(() => alice.frames.length).toBe(3)
+  await evictDurableObject(Y_WEBRTC_HUBS.getByName('default/compat/y-webrtc'))
+  bob.send({ type: 'ping' })
+  await expect.poll(bob.last).toEqual({ type: 'pong' })
+  alice.publish('a')
+  alice.publish('b')
+  await expect.poll(bob.last).toEqual(published('b', 2))
+  expect(bob.frames).toHaveLength(3)
+  bob.socket.close(1000)
+  await bob.closed
+  alice.publish('b')
+  await expect.poll(alice.last).toEqual(published('b', 1))
+})
+
+it('y-webrtc: a hostile frame closes only its socket', async () => {
+  const alice = await subscriber('honest')
+  const hostile = {
+    malformed: [
+      '{',
+      'null',
+      '[]',
+      '{"type":"subscribe","topics":7}',
+      '{"type":"publish","topic":{}}',
+      new Uint8Array(3),
+    ],
+    'too-large': [' '.repeat(70_000), JSON.stringify({ type: 'subscribe', topics: ['x'.repeat(20_000)] })],
+  }
+  for (const [reason, frames] of Object.entries(hostile))
+    for (const frame of frames) {
+      const mallory = await subscriber('honest')
+      mallory.socket.send(frame)
+      expect(await mallory.closed).toBe(reason)
+    }
+  alice.publish('honest')
+  await expect.poll(alice.last).toEqual(published('honest', 1))
+})
+
+it('y-webrtc: a socket above its rate is closed', async () => {
+  const mallory = await subscriber('flood')
+  for (let i = 0; i < 100; i++) mallory.publish('x'.repeat(60_000))
+  expect(await mallory.closed).toBe('rate-limited')
+})
+
+it.each([
+  [{ COMPAT_Y_WEBRTC: 'off' }, 'forbidden'],
+  [{ TOKEN_SECRET: 'x'.repeat(43) }, 'not-allowed'],
+])('y-webrtc: an edge with %o refuses a client without a token', (settings, reason) =>
+  deployedWith(settings, async () => {
+    expect(await (await compatClient('y-webrtc')).closed).toContain(reason)
+  }),
+)
+
+it('y-webrtc: the hub limits the open sockets of one address', async () => {
+  const hub = Y_WEBRTC_HUBS.getByName('crowded/compat/y-webrtc')
+  const clients: Response[] = []
+  for (const address of [...Array<string>(ADDRESS_CONNECTIONS_MAX + 2).fill('one'), 'another'])
+    clients.push(
+      await hub.fetch('https://edge.example', {
+        headers: { Upgrade: 'websocket', [ADDRESS_HEADER]: address },
+      }),
+    )
+  for (const { webSocket } of clients) webSocket?.accept()
+  expect(await runInDurableObject(hub, (_, ctx) => ctx.getWebSockets().length)).toBe(
+    ADDRESS_CONNECTIONS_MAX + 1,
+  )
+})
