@@ -33,6 +33,7 @@ const KINDS: Readonly<Record<Side, Kind>> = {
     classes: {
       ROOMS: 'SignalingRoom',
       MAILBOXES: 'RelayMailbox',
+      DOCUMENT_LOGS: 'DocumentLog',
       REGISTRIES: 'NetworkRegistry',
       BLACKLISTS: 'Blacklist',
       SHARDS: 'DhtShard',

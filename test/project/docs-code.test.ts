@@ -18,6 +18,7 @@ declare global {
 const MODULES = {
   waypost: 'client/index.ts',
   'waypost/react': 'client/react/index.ts',
+  'waypost/documents': 'client/documents/index.ts',
   'waypost/dht': 'client/dht/index.ts',
   'waypost/token': 'client/token.ts',
   'waypost/test': 'cli/test-edge.ts',

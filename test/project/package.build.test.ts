@@ -14,6 +14,7 @@ import { exists, readJson } from './repository-files.ts'
 import { importsOf, parse } from './source.ts'
 
 const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
+const PEERS = Object.keys(readJson('package.json').peerDependencies)
 
 /** Dependencies of our dependencies that our code does not import: curves for hybrid algorithms, and protobuf for UnixFS. */
 const BROUGHT = ['@noble/curves', 'protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
@@ -107,7 +108,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
         .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
         .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
     )
-    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual([...DEPENDENCIES, 'react'].sort())
+    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual([...DEPENDENCIES, ...PEERS].sort())
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
   })
 

@@ -8,6 +8,7 @@ import { root } from '../../scripts/paths.ts'
 const SOURCES = {
   waypost: 'client/core/api/types.ts',
   'waypost/react': 'client/react/index.ts',
+  'waypost/documents': 'client/documents/api.ts',
   'waypost/dht': 'client/dht/api.ts',
 }
 

@@ -98,7 +98,7 @@ export interface AccessQuestion {
   /** The peer's id, proven by its key. Empty for clients of other libraries. */
   readonly peer: string
   readonly network: string
-  /** Undefined for mail, the DHT and TURN credentials. */
+  /** Undefined for mail, documents, the DHT and TURN credentials. */
   readonly room?: string | undefined
   /** The result of the client's `token()`. */
   readonly token?: string | undefined

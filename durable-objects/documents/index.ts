@@ -1,0 +1,3 @@
+// The Durable Object class of shared documents.
+
+export { DocumentLog } from './document-log.ts'

@@ -1,0 +1,46 @@
+// Conflicts in `fields`, between two Y.Docs.
+
+import { afterEach, expect, it, vi } from 'vitest'
+import * as Y from 'yjs'
+import { type FieldsOptions, fields } from '../../client/documents/index.ts'
+
+afterEach(() => vi.useRealTimers())
+
+/** Ada writes 1. Bob writes 2 later, without having seen it. */
+function conflicting(options?: FieldsOptions<number>) {
+  const [one, other] = [new Y.Doc(), new Y.Doc()]
+  const [ada, bob] = [fields({ doc: one }, 'map', options), fields({ doc: other }, 'map', options)]
+  const sync = () => {
+    Y.applyUpdate(one, Y.encodeStateAsUpdate(other))
+    Y.applyUpdate(other, Y.encodeStateAsUpdate(one))
+    return [ada.get('a/b'), bob.get('a/b')]
+  }
+  vi.setSystemTime(1_000)
+  ada.set('a/b', 1)
+  vi.setSystemTime(2_000)
+  bob.set('a/b', 2)
+  return { ada, bob, sync }
+}
+
+it('fields: the newest concurrent write wins, and a later write wins even with a slow clock', () => {
+  const { ada, sync } = conflicting()
+  expect(sync()).toEqual([2, 2])
+  vi.setSystemTime(0)
+  ada.set('a/b', 3)
+  expect(sync()).toEqual([3, 3])
+})
+
+it('fields: a resolver gets the versions in the same order on each device', () => {
+  expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([21, 21])
+})
+
+it('fields: `ask` reports a conflict, also to a listener that comes later', async () => {
+  const { ada, bob, sync } = conflicting({ conflict: 'ask' })
+  const [early, late] = [vi.fn(), vi.fn()]
+  ada.on('conflict', early)
+  await Promise.resolve()
+  sync()
+  bob.on('conflict', late)
+  await Promise.resolve()
+  for (const listener of [early, late]) expect(listener.mock.calls).toEqual([['a/b', [2, 1]]])
+})
