@@ -7,11 +7,13 @@ import {
   TRACKER_OFFERS_MAX,
   TRACKER_RECEIVERS_MAX,
   TRACKER_SWARMS_MAX,
+  TRACKER_WARM_UP,
 } from './limits.ts'
 
 interface Member {
   readonly peerId: string
   readonly isSeeder: boolean
+  readonly announces: number
   /** Offers go to the other members in rotation, so a client with one offer at a time reaches them all. */
   cursor: number
 }
@@ -60,10 +62,13 @@ export class Swarms<Socket> {
     if (known === undefined && joined.size >= TRACKER_SWARMS_MAX)
       return [[socket, { action, info_hash: hash, 'failure reason': 'too many swarms on this socket' }]]
     const isSeeder = fields.left === 0 || fields.event === 'completed'
-    const member = { peerId, isSeeder, cursor: known?.cursor ?? randomU32(this.#random) }
+    const announces = (known?.announces ?? 0) + 1
+    const member = { peerId, isSeeder, announces, cursor: known?.cursor ?? randomU32(this.#random) }
     joined.set(hash, member)
     this.#join(socket, hash, member)
-    return [[socket, this.#reply(hash)], ...this.#offers(hash, member, fields.offers)]
+    const interval =
+      announces < TRACKER_WARM_UP.announces ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
+    return [[socket, this.#reply(hash, interval)], ...this.#offers(hash, member, fields.offers)]
   }
 
   #offers(hash: string, from: Member, offers: unknown): Messages<Socket> {
@@ -86,8 +91,8 @@ export class Swarms<Socket> {
       .map(([socket]) => [socket, message])
   }
 
-  #reply(hash: string): object {
-    return { action: 'announce', info_hash: hash, interval: TRACKER_INTERVAL_SECONDS, ...this.#counts(hash) }
+  #reply(hash: string, interval = TRACKER_INTERVAL_SECONDS): object {
+    return { action: 'announce', info_hash: hash, interval, ...this.#counts(hash) }
   }
 
   /** A scrape without hashes lists nothing, because a hash is enough to join its swarm. */

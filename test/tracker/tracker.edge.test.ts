@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { ACCESS_END_HEADER, JSON_LENGTH_MAX } from '../../protocol/core/json-socket.ts'
 import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { ADDRESS_CONNECTIONS_MAX } from '../../protocol/core/rate-limit/gateway-limits.ts'
-import { TRACKER_SWARMS_MAX } from '../../protocol/tracker/limits.ts'
+import { TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from '../../protocol/tracker/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { INVALID_JSON_FRAMES, jsonClient } from '../support/edge/json-client.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
@@ -38,6 +38,14 @@ it('tracker: after hibernation, offers go to each member in rotation, and answer
   for (const other of [bob, carol]) expect(await other.next()).toEqual(announce('alice', OFFER))
   bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
+})
+
+it('tracker: only a new member gets the short interval', async () => {
+  const client = await jsonClient('/compat/tracker?network=interval')
+  for (let i = 1; i <= TRACKER_WARM_UP.announces; i++) {
+    client.send(announce('new'))
+    expect(await client.next()).toHaveProperty('interval', i < TRACKER_WARM_UP.announces ? 10 : 30)
+  }
 })
 
 it('tracker: a scrape counts no member that stopped or closed its socket', async () => {
