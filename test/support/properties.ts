@@ -9,3 +9,6 @@ fc.configureGlobal({
   interruptAfterTimeLimit: Number(PROPERTY_MS),
   markInterruptAsFailure: false,
 })
+
+/** Options for asynchronous properties. The limit interrupts those in the middle of a case, and a property without a finished case fails. */
+export const ASYNC_LIMIT = { interruptAfterTimeLimit: Math.max(5_000, Number(PROPERTY_MS)) }
