@@ -20,7 +20,7 @@ export interface SharedDocument extends Closable {
   /** Where all edits in `doc` are by now. `device` needs a kept identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   /** After `refused`, the document connects only when it is opened again. */
-  readonly problem: 'over-quota' | 'refused' | 'storage-failed' | undefined
+  readonly problem: 'over-quota' | 'read-only' | 'refused' | 'storage-failed' | undefined
   readonly on: On<{ status(document: SharedDocument): void }>
 }
 

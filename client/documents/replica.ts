@@ -5,6 +5,7 @@
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { EditParts } from '../../protocol/documents/edit-parts.ts'
 import { documentFrame, parseDocumentFrame } from '../../protocol/documents/frames.ts'
 import type { Storage } from '../core/identity/storage.ts'
 import { nowMs } from '../core/machine-runner.ts'
@@ -41,6 +42,8 @@ export class Replica {
   readonly pending = new Map<string, PendingUpdate>()
   /** The `read` frame that asks for the next entries. */
   cursor: Uint8Array = documentFrame('read')
+  /** The parts of large edits that the log has. */
+  parts = new EditParts()
   hasFailed = false
   onCommit = () => {}
   readonly #storage: Storage
@@ -69,7 +72,7 @@ export class Replica {
     const pending = await this.#storage.list('pending/')
     this.cursor = (await this.#storage.get('cursor')) ?? this.cursor
     const rows = await this.#storage.list('log/')
-    const entries = rows.map(([, update]) => update)
+    const entries = new EditParts().join(rows.map(([, update]) => update))
     for (const [key, update] of pending) this.pending.set(key, { update, dueAtMs: 0, isSent: false })
     // Follows the entries back from the cursor. Other rows are from a log that the edge lost, or from a tab that is ahead.
     const chain: Uint8Array[] = []
@@ -80,9 +83,9 @@ export class Replica {
       chain.push(update)
       tag = previous
     }
-    if (chain.length === this.seq) this.#apply(chain.reverse())
+    if (chain.length === this.seq) this.#apply(this.parts.join(chain.reverse()))
     else this.cursor = documentFrame('read') // A row is damaged, so the log is read again.
-    if (this.seq !== entries.length) for (const update of entries) this.add(update, 0)
+    if (this.seq !== rows.length) for (const update of entries) this.add(update, 0)
     return [...entries, ...pending.map(([, update]) => update)]
   }
 
@@ -101,26 +104,30 @@ export class Replica {
     void this.commit()
   }
 
-  /** Takes the entries that follow the cursor. */
-  extend(entries: readonly OpenedEntry[]): void {
+  /** Takes the entries that follow the cursor. Returns their whole updates. */
+  extend(entries: readonly OpenedEntry[]): Uint8Array[] {
     for (const { tag, update } of entries) {
       const previous = this.#tag
       this.cursor = documentFrame('read', this.seq + 1, tag)
       this.#changes.set(`log/${this.seq}/${this.#tag}/${previous}`, update).set('cursor', this.cursor)
     }
-    this.#apply(entries.map(({ update }) => update))
+    const updates = this.parts.join(entries.map(({ update }) => update))
+    this.#apply(updates)
     void this.commit()
+    return updates
   }
 
   /** The edge has lost entries. All entries of this device are pending until its new log has them. */
   async reset(): Promise<void> {
     const unstored = [...this.#changes].filter(([key]) => key.startsWith('log/'))
     const rows = new Map([...(await this.#storage.list('log/')), ...unstored])
+    this.parts = new EditParts()
     this.#logged = new Y.Doc()
     this.#snapshot = Y.emptySnapshot
     this.cursor = documentFrame('read')
     this.#changes.set('cursor', this.cursor)
-    for (const update of rows.values()) if (update !== undefined) this.add(update, 0)
+    const entries = [...rows.values()].filter((entry) => entry !== undefined)
+    for (const update of new EditParts().join(entries)) this.add(update, 0)
     void this.commit()
   }
 

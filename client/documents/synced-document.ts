@@ -5,11 +5,13 @@
 import type { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
 import type { DocumentKeys } from '../../protocol/documents/crypto/document-keys.ts'
+import { splitEdit } from '../../protocol/documents/edit-parts.ts'
 import { type DocumentFrame, documentFrame, entryTag, splitEntries } from '../../protocol/documents/frames.ts'
 import {
   ADOPT_DELAY_MS,
   APPEND_DELAY_MS,
   EDIT_BYTES_MAX,
+  ENTRY_BYTES_MAX,
   LIVE_BYTES_MAX,
   LOG_BATCH_BYTES,
 } from '../../protocol/documents/limits.ts'
@@ -53,6 +55,8 @@ export class SyncedDocument implements SharedDocument {
   /** True after the present socket has read the whole log. */
   #isCurrent = false
   #problem: SharedDocument['problem']
+  /** The rest of a large edit. */
+  #unsentParts: Uint8Array[] = []
   #reported = ''
   #closing: Promise<void> | undefined
   /** True after an edit that followed `close()`. Such edits are saved nowhere. */
@@ -166,6 +170,7 @@ export class SyncedDocument implements SharedDocument {
 
   #opened(): void {
     this.#problem = undefined
+    this.#unsentParts = []
     for (const pending of this.#replica.pending.values()) pending.isSent = false
     this.#socket.send(this.#replica.cursor)
   }
@@ -194,6 +199,9 @@ export class SyncedDocument implements SharedDocument {
       case 'full':
         this.#problem = 'over-quota'
         return
+      case 'readOnly':
+        this.#problem = 'read-only'
+        return
       default:
         return this.#host.dropped('unexpected')
     }
@@ -216,16 +224,12 @@ export class SyncedDocument implements SharedDocument {
         return { tag: entryTag(entry), update: update ?? new Uint8Array() }
       }),
     )
-    this.#replica.extend(entries)
+    const updates = this.#replica.extend(entries)
     this.#isCurrent = kind === 'lastPage'
     if (this.#isCurrent) this.#appendLater()
     else this.#socket.send(this.#replica.cursor)
     // This comes last, because observers of the application may throw.
-    applyUpdates(
-      this.doc,
-      entries.map(({ update }) => update),
-      FROM_EDGE,
-    )
+    applyUpdates(this.doc, updates, FROM_EDGE)
   }
 
   #appendLater(): void {
@@ -239,8 +243,12 @@ export class SyncedDocument implements SharedDocument {
   /** Appends the oldest pending updates as one entry, if any pending update is due. */
   async #append(): Promise<void> {
     const unsent = [...this.#replica.pending.values()].filter(({ isSent }) => !isSent)
-    if (!this.#isCurrent || this.#problem !== undefined || unsent.length === 0) return
+    if (!this.#isCurrent || this.#problem !== undefined) return
+    this.#unsentParts = this.#unsentParts.filter((part) => !this.#replica.parts.has(part))
+    const part = this.#unsentParts.shift()
+    if (part === undefined && unsent.length === 0) return
     this.#appendLater()
+    if (part !== undefined) return this.#sendEntry(part)
     if (unsent.every(({ dueAtMs }) => dueAtMs > nowMs())) return
     const batch: Uint8Array[] = []
     let bytes = 0
@@ -252,7 +260,12 @@ export class SyncedDocument implements SharedDocument {
     }
     const edit = mergeInHalves(batch)
     if (edit.length > EDIT_BYTES_MAX) this.#problem = 'over-quota'
-    else this.#socket.send(documentFrame('append', 0, await this.#keys.seal('edit', edit)))
+    else if (edit.length <= ENTRY_BYTES_MAX) await this.#sendEntry(edit)
+    else this.#unsentParts = splitEdit(edit, await this.#host.suite.hash.sha256(edit))
+  }
+
+  async #sendEntry(content: Uint8Array): Promise<void> {
+    this.#socket.send(documentFrame('append', 0, await this.#keys.seal('edit', content)))
   }
 }
 

@@ -5,8 +5,8 @@ import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access
 import { randomU32 } from '../../protocol/core/machine-interface.ts'
 import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
-import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { DOCUMENT_SEAL_BYTES } from '../../protocol/documents/crypto/document-keys.ts'
+import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { DOCUMENT_SEAL_BYTES, isAwareness } from '../../protocol/documents/crypto/document-keys.ts'
 import {
   type DocumentFrame,
   documentFrame,
@@ -19,7 +19,7 @@ import {
   DOCUMENT_RATE,
   DOCUMENT_SILENCE_MS,
   DOCUMENT_SOCKETS_MAX,
-  EDIT_BYTES_MAX,
+  ENTRY_BYTES_MAX,
   LIVE_BYTES_MAX,
 } from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -44,6 +44,7 @@ interface LogSettings extends LeaseSettings, ProtectionSettings {
 /** The attachment of a socket. */
 interface Editor {
   readonly address: number
+  readonly leaseId: string
   readonly openedAtMs: number
   paidUntilMs: number
   /** True after the socket has read the whole log. */
@@ -70,6 +71,10 @@ export class DocumentLog extends EdgeObject<LogSettings> {
     return this.#log.length
   }
 
+  isNew(): boolean {
+    return this.#editors.size === 0 && this.#log.length === 0
+  }
+
   override fetch({ headers }: Request): Response {
     const { 0: client, 1: socket } = new WebSocketPair()
     const tags = addressTags(headers)
@@ -81,13 +86,14 @@ export class DocumentLog extends EdgeObject<LogSettings> {
       refuseSocket(socket, 'edge-busy')
       return upgraded(client)
     }
+    const leaseId = crypto.randomUUID()
     const editor = {
+      leaseId,
       address: randomU32(Math.random),
       openedAtMs: Date.now(),
       paidUntilMs: FULL,
       isCurrent: false,
     }
-    const leaseId = crypto.randomUUID()
     this.ctx.acceptWebSocket(socket, [...tags, leaseId])
     socket.serializeAttachment(editor)
     this.#editors.set(socket, editor)
@@ -103,16 +109,22 @@ export class DocumentLog extends EdgeObject<LogSettings> {
     if (frame === undefined) return this.#remove(socket, 'malformed')
     const { kind, payload } = frame
     if (kind !== 'read' && kind !== 'append' && kind !== 'live') return this.#remove(socket, 'unexpected')
-    if (payload.length > (kind === 'append' ? EDIT_BYTES_MAX : LIVE_BYTES_MAX) + DOCUMENT_SEAL_BYTES)
+    if (payload.length > (kind === 'append' ? ENTRY_BYTES_MAX : LIVE_BYTES_MAX) + DOCUMENT_SEAL_BYTES)
       return this.#remove(socket, 'too-large')
     const cost = DOCUMENT_COST[kind] + payload.length * DOCUMENT_COST.perByte
     const paid = take(editor.paidUntilMs, DOCUMENT_RATE, cost, Date.now())
     if (!paid.ok) return this.#remove(socket, 'rate-limited')
     // Not saved: the bucket is full again before the object can sleep.
     editor.paidUntilMs = paid.paidUntilMs
-    if (kind === 'read') this.#read(socket, editor, frame)
-    else if (kind === 'append') this.#append(socket, payload)
-    else this.#broadcast(documentFrame('live', editor.address, payload), (other) => other !== editor)
+    if (kind === 'read') return this.#read(socket, editor, frame)
+    const denied = this.#leases.get(editor.leaseId)?.denied ?? 0
+    if (kind === 'append')
+      return denied & DENIED.send
+        ? void sendTo(socket, documentFrame('readOnly'))
+        : this.#append(socket, payload)
+    // A live edit needs the right too, because its receivers append it.
+    if (denied & (isAwareness(payload) ? DENIED.presence : DENIED.send)) return
+    this.#broadcast(documentFrame('live', editor.address, payload), (other) => other !== editor)
   }
 
   override webSocketClose(socket: WebSocket, code: number, reason: string): void {

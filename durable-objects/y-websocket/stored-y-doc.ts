@@ -20,6 +20,10 @@ export class StoredYDoc {
     this.#storage = storage
   }
 
+  get isEmpty(): boolean {
+    return this.#load().log.updates === 0
+  }
+
   stateVector(): Uint8Array {
     return encodeStateVector(this.#load().doc)
   }

@@ -64,6 +64,10 @@ export class YWebsocketRoom extends EdgeObject<ProtectionSettings> {
     this.#sockets.refuse(socket, 'internal')
   }
 
+  isNew(): boolean {
+    return this.ctx.getWebSockets().length === 0 && this.#document.isEmpty
+  }
+
   probe(): { readonly sockets: number } {
     return { sockets: this.#sockets.all.length }
   }

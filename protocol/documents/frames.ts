@@ -19,6 +19,7 @@ const TYPES = {
   lastPage: 0x86, // the same. From now on the edge sends each new entry as a last page
   reset: 0x87, //    0. The log does not have the entry that `read` named
   full: 0x88, //     0. The entry was not stored
+  readOnly: 0x89, // 0. The same, because the user lacks the right `send`
 } as const
 
 export interface DocumentFrame {

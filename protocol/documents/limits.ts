@@ -10,8 +10,10 @@ export const DOCUMENT_BYTES_MAX = integer(
 )
 /** Each entry counts this much more against the quota, so that tiny entries cannot fill the database. */
 export const LOG_ROW_BYTES = 64
-/** One Yjs update must fit into one row. A larger update stays on its device, with `over-quota`. */
-export const EDIT_BYTES_MAX = MIB
+/** An entry must fit into one row. A larger update is split. */
+export const ENTRY_BYTES_MAX = MIB
+/** One update must not fill the log. A larger update stays on its device, with `over-quota`. */
+export const EDIT_BYTES_MAX = 16 * MIB
 /** Larger updates travel only through the log. Larger awareness states are not sent. */
 export const LIVE_BYTES_MAX = 64 * KIB
 /** A page of the log, or a batch of updates, ends at this size. A slow network must carry it before a ping times out. */

@@ -224,3 +224,19 @@ it('closed edge: refuses users without the right, and closes only sockets that d
   expect(tokens).toBe(before) // Each new socket would get a new token.
   expect([eve.problem, text(eve)]).toEqual(['refused', ''])
 })
+
+it('closed edge: a user without `send` reads and has awareness, but cannot edit', async () => {
+  const [ada, eve] = await Promise.all([
+    open(),
+    open(undefined, {}, withAccess({ rights: ['join', 'presence'] })),
+  ])
+  body(ada).insert(0, 'a')
+  await shows(eve, 'a')
+  body(eve).insert(0, 'e')
+  await expect.poll(() => eve.problem).toBe('read-only')
+  eve.awareness.setLocalStateField('user', 'Eve')
+  await expect.poll(() => users(ada)).toEqual(['Eve'])
+  body(ada).insert(1, 'b')
+  await shows(eve, 'eab')
+  expect(text(ada)).toBe('ab')
+})

@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { Replica } from '../../client/documents/replica.ts'
+import { splitEdit } from '../../protocol/documents/edit-parts.ts'
 
 function entryOf(number: number) {
   const doc = new Y.Doc()
@@ -42,4 +43,23 @@ it('replica: resumes after its last entry, but reads the log again if a row is m
   const rows = await storage.list('log/')
   await storage.commit(new Map(rows.slice(4, 5).map(([key]) => [key, undefined])))
   expect((await reloaded()).seq).toBe(0)
+})
+
+it('replica: joins the parts of an edit across a reload, and after the edge lost them', async () => {
+  const doc = new Y.Doc()
+  doc.getText().insert(0, 'x'.repeat(300_000))
+  const edit = Y.encodeStateAsUpdate(doc)
+  const isEdit = (update: Uint8Array) => Buffer.compare(update, edit) === 0
+  const parts = splitEdit(edit, new Uint8Array(32)).map((update, i) => ({ update, tag: Uint8Array.of(i) }))
+  const storage = memoryStorage()
+  const [first, second] = [new Replica(storage), new Replica(storage)]
+  expect(first.extend(parts.slice(0, 2))).toEqual([])
+  await first.commit()
+  await second.load()
+  expect(parts.map(({ update }) => second.parts.has(update))).toEqual([true, true, false])
+  expect(second.extend([entryOf(9), ...parts.slice(1)]).map(isEdit)).toEqual([false, true])
+  await second.commit()
+  expect((await new Replica(storage).load()).map(isEdit)).toEqual([false, true])
+  await second.reset()
+  expect([...second.pending.values()].map(({ update }) => isEdit(update))).toEqual([false, true])
 })

@@ -124,3 +124,22 @@ it('y-websocket: a closed edge needs a token for the room', async () => {
   expect(await open('theirs', { token }).closed).toMatch(/^not-allowed/)
   expect(await open('ours', { token }).synced).toBe(true)
 })
+
+it('y-websocket: an open edge limits the new documents of an address', async () => {
+  const limited = await LocalEdge.start({ vars: { RATE_LOCAL: 'on', RATE_CONNECTIONS: 0 } })
+  onTestFinished(() => limited.stop())
+  const doc = new Doc()
+  doc.getText().insert(0, 'a')
+  const write = (room: number) => {
+    const socket = new WebSocket(`ws://127.0.0.1:${limited.port}/compat/y-websocket/${room}`)
+    socket.onopen = () => {
+      socket.send(syncFrame('update', encodeStateAsUpdate(doc)))
+      socket.send(new Uint8Array())
+    }
+    return new Promise((resolve) => socket.addEventListener('close', ({ reason }) => resolve(reason)))
+  }
+  await write(0)
+  const reasons = await Promise.all(Array.from({ length: 110 }, (_, i) => write(i + 1)))
+  expect(reasons).toContainEqual(expect.stringMatching(/^rate-limited/))
+  expect(await write(0)).toBe('malformed')
+})

@@ -13,12 +13,13 @@ import { passCode, type Refused, refusalOnSocket } from '../core/admission.ts'
 import { passCheck } from '../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader } from '../core/middleware/client-address.ts'
+import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
 import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
-  readonly DOCUMENT_LOGS: Namespace<RoomStub>
+  readonly DOCUMENT_LOGS: Namespace<RoomStub & DocumentStub>
 }
 
 const path = { id: described('The hash of the access key', text({ pattern: '^[A-Za-z0-9_-]{43}$' })) }
@@ -43,7 +44,7 @@ export const documents: EdgeFeature = {
   },
 }
 
-function logOf(c: EdgeContext): RoomStub {
+function logOf(c: EdgeContext): RoomStub & DocumentStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${c.req.param('id')}`)
 }
 
@@ -55,6 +56,8 @@ async function openLog(c: EdgeContext): Promise<Response> {
   const refusal = await refusalOf(c)
   if (refusal !== undefined)
     return refuseUpgrade(c.req.raw, refusal.code, refusal.retryAfterMs, refusal.detail)
+  const waitMs = await newDocumentWaitMs(c, logOf(c))
+  if (waitMs > 0) return refuseUpgrade(c.req.raw, 'rate-limited', waitMs)
   const headers = {
     Upgrade: 'websocket',
     ...leaseHeader(c.get('lease')),

@@ -1,16 +1,17 @@
 // Serves unmodified y-websocket clients: docs/compat/y-websocket.md.
 
-import { isRoomName } from '../../protocol/core/names.ts'
+import { isRoomName, roomObjectName } from '../../protocol/core/names.ts'
 import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
 import { oneOf } from '../../protocol/core/settings/setting-types.ts'
-import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
+import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
+import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { type CompatObjects, openCompatSocket, refuseSwitchedOff } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { networkName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
-  readonly Y_WEBSOCKET_ROOMS: CompatObjects
+  readonly Y_WEBSOCKET_ROOMS: Namespace<DocumentStub> & CompatObjects
   readonly COMPAT_Y_WEBSOCKET?: string
 }
 
@@ -37,10 +38,19 @@ export const yWebsocket: EdgeFeature = {
   },
 }
 
-function openSocket(c: EdgeContext): Response | Promise<Response> {
+async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
   if (env.COMPAT_Y_WEBSOCKET === 'off') return refuseSwitchedOff(c, 'COMPAT_Y_WEBSOCKET')
   const room = c.req.param('room') ?? ''
-  if (isRoomName(room)) return openCompatSocket(c, env.Y_WEBSOCKET_ROOMS, room)
-  return refuse(c, 400, 'bad-name', `invalid room name; use up to ${NAME_LENGTH_MAX} characters on one line`)
+  if (!isRoomName(room))
+    return refuse(
+      c,
+      400,
+      'bad-name',
+      `invalid room name; use up to ${NAME_LENGTH_MAX} characters on one line`,
+    )
+  const stub = env.Y_WEBSOCKET_ROOMS.getByName(roomObjectName(c.get('network'), room))
+  const waitMs = isUpgrade(c.req.raw) ? await newDocumentWaitMs(c, stub) : 0
+  if (waitMs > 0) return refuseUpgrade(c.req.raw, 'rate-limited', waitMs)
+  return openCompatSocket(c, env.Y_WEBSOCKET_ROOMS, room)
 }

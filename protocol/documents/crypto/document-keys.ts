@@ -24,6 +24,11 @@ export interface DocumentKeys {
   open(kind: keyof typeof HEADERS, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
+/** The header is authenticated, so an edit cannot pass as awareness. */
+export function isAwareness(sealed: Uint8Array): boolean {
+  return equalBytes(sealed.subarray(0, NONCE_AT), HEADERS.awareness)
+}
+
 /** The id is a hash of the access key, so the edge checks the key without storing it. */
 export async function documentId(hash: Pick<Hash, 'sha256'>, accessKey: Uint8Array): Promise<string> {
   return toBase64url(await hash.sha256(utf8('waypost/1 document id'), accessKey))

@@ -48,6 +48,7 @@ export async function checkAccess(
   const need = needOf(c.get('network'), right, c.req.param('room'))
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
+  if (need.room === undefined && need.right === 'join') return leaseOf(peer, { rights: access.rights })
   // Strangers meet in the rooms of the DHT. They must not learn who the user is.
   return leaseOf(peer, need.room === undefined ? {} : access)
 }
