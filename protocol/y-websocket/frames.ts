@@ -1,7 +1,12 @@
 // The frames of y-websocket. Numbers are varints, and a length precedes each byte string.
 
 import { Reader, utf8, Writer } from '../core/wire/bytes.ts'
-import { AWARENESS_SOCKET_CLIENTS_MAX, AWARENESS_STATE_BYTES_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
+import {
+  AWARENESS_CLOCK_MAX,
+  AWARENESS_SOCKET_CLIENTS_MAX,
+  AWARENESS_STATE_BYTES_MAX,
+  Y_WEBSOCKET_LIMITS,
+} from './limits.ts'
 
 const TYPE = { sync: 0, awareness: 1, query: 3 } as const
 /** By their numbers. Yjs calls the first two "step 1" and "step 2". */
@@ -65,7 +70,7 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
     const length = readVarint(reader)
     const text = reader.text(length)
     // Invalid JSON must throw here, or it would throw in every client.
-    if (length <= AWARENESS_STATE_BYTES_MAX)
+    if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX)
       entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
   }
   return entries

@@ -30,3 +30,5 @@ export const AWARENESS_SOCKET_CLIENTS_MAX = 8
 export const AWARENESS_STATE_BYTES_MAX = 16 * KIB
 /** As in y-protocols. Clients renew their state after half of this time. */
 export const AWARENESS_TIMEOUT_MS = 30_000
+/** A client counts on from a forged clock, and its frames would be malformed at 2^53. A state with a larger clock is ignored. */
+export const AWARENESS_CLOCK_MAX = 2 ** 32

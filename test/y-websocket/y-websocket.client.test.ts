@@ -143,3 +143,13 @@ it('y-websocket: an open edge limits the new documents of an address', async () 
   expect(reasons).toContainEqual(expect.stringMatching(/^rate-limited/))
   expect(await write(0)).toBe('malformed')
 })
+
+it('y-websocket: a forged awareness clock does not lock its victim out', async () => {
+  const [alice, eve] = await syncedPair(crypto.randomUUID())
+  const client = alice.doc.clientID
+  eve.provider.ws?.send(awarenessFrame([{ client, clock: Number.MAX_SAFE_INTEGER, state: '{}' }]))
+  eve.text.insert(0, 'a')
+  await expect.poll(() => alice.text.length).toBe(1)
+  alice.provider.awareness.setLocalState({ user: 'Alice' })
+  await expect.poll(() => eve.provider.awareness.getStates().get(client)).toEqual({ user: 'Alice' })
+})
