@@ -27,17 +27,14 @@ interface Kind {
   readonly settings: Readonly<Record<string, string>>
 }
 
+const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
+
 const KINDS: Readonly<Record<Side, Kind>> = {
   ours: {
     entry: join(root, 'workers', 'index.ts'),
-    classes: {
-      ROOMS: 'SignalingRoom',
-      MAILBOXES: 'RelayMailbox',
-      DOCUMENT_LOGS: 'DocumentLog',
-      REGISTRIES: 'NetworkRegistry',
-      BLACKLISTS: 'Blacklist',
-      SHARDS: 'DhtShard',
-    },
+    classes: Object.fromEntries(
+      [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
+    ),
     // All load comes from one process, and is far above the limits of one member. So the limits are too high to be
     // reached, but they are still computed.
     settings: {
@@ -135,7 +132,6 @@ async function bundle(entry: string, outfile: string): Promise<void> {
 }
 
 function configOf({ classes, settings }: Kind, objects: string): string {
-  const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
   const date = /^compatibility_date = (".*")/m.exec(toml)?.[1]
   const flags = /^compatibility_flags = (\[.*\])/m.exec(toml)?.[1]
   if (date === undefined || flags === undefined) throw new Error('wrangler.toml has no date or flags')
