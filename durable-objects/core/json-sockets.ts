@@ -1,8 +1,8 @@
 // The sockets of an object whose clients send JSON. Limits their number, rate and message size, and keeps their state during hibernation.
 // No alarm runs: a silent or expired socket is closed when the object next uses it.
 
+import { SOCKET_EXPIRY_HEADER } from '../../protocol/core/access/socket-expiry.ts'
 import {
-  ACCESS_END_HEADER,
   JSON_LENGTH_MAX,
   JSON_RATE,
   JSON_SOCKETS_MAX,
@@ -45,7 +45,7 @@ export class JsonSockets<State> {
       return false
     }
     this.#ctx.acceptWebSocket(socket, [...address, ...tags])
-    const endsAtMs = Number(headers.get(ACCESS_END_HEADER))
+    const endsAtMs = Number(headers.get(SOCKET_EXPIRY_HEADER))
     socket.serializeAttachment({ state, endsAtMs, heardAtMs: Date.now(), paidUntilMs: FULL })
     return true
   }

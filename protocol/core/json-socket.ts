@@ -9,8 +9,6 @@ export const JSON_LENGTH_MAX = 64 * KIB
 export const JSON_RATE: Rate = { perSecond: 100, burst: 1_000 }
 /** In one object, which reads them all when it wakes. Above: `edge-busy`. */
 export const JSON_SOCKETS_MAX = 5_000
-/** Header of an upgrade, set by the Worker: the time at which the socket's access ends. */
-export const ACCESS_END_HEADER = 'X-Waypost-Access-End'
 
 export type JsonFields = Readonly<Record<string, unknown>>
 

@@ -3,7 +3,8 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { ACCESS_END_HEADER, JSON_LENGTH_MAX } from '../../protocol/core/json-socket.ts'
+import { SOCKET_EXPIRY_HEADER } from '../../protocol/core/access/socket-expiry.ts'
+import { JSON_LENGTH_MAX } from '../../protocol/core/json-socket.ts'
 import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { ADDRESS_CONNECTIONS_MAX } from '../../protocol/core/rate-limit/gateway-limits.ts'
 import { TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from '../../protocol/tracker/limits.ts'
@@ -84,7 +85,7 @@ it('tracker: limits the swarms of a socket, also after hibernation', async () =>
 })
 
 it('tracker: limits the sockets of an address', async () => {
-  const headers = { Upgrade: 'websocket', [ADDRESS_HEADER]: 'one', [ACCESS_END_HEADER]: 'Infinity' }
+  const headers = { Upgrade: 'websocket', [ADDRESS_HEADER]: 'one', [SOCKET_EXPIRY_HEADER]: 'Infinity' }
   const refusals: string[] = []
   for (let i = 0; i <= ADDRESS_CONNECTIONS_MAX; i++) {
     const { webSocket } = await TRACKERS.getByName('address').fetch('https://edge.example', { headers })

@@ -9,14 +9,14 @@ import {
   PEERJS_OWNER_HEADER,
   peerjsShardOf,
 } from '../../protocol/peerjs/signals.ts'
-import { jsonSocketHeaders } from '../core/access/json-socket-headers.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
-import { refuse, refuseUpgrade } from '../core/refusal.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
+import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
+import { type CompatObjects, openCompatSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
-  readonly PEERJS_SHARDS: Namespace<{ fetch(request: Request): Promise<Response> }>
+  readonly PEERJS_SHARDS: CompatObjects
   readonly COMPAT_PEERJS?: string
 }
 
@@ -52,13 +52,12 @@ function refuseIfOff(c: EdgeContext): Response | undefined {
 }
 
 async function openSocket(c: EdgeContext): Promise<Response> {
-  const headers = await jsonSocketHeaders(c, 'compat/peerjs')
-  if (headers instanceof Response) return headers
-  const { id, token } = c.req.query()
-  if (!isPeerjsId(id) || !token) return refuseUpgrade(c.req.raw, 'bad-request', 0, 'invalid id or token')
-  const owner = await crypto.subtle.digest('SHA-256', new Uint8Array(utf8(token)))
-  headers.set(PEERJS_ID_HEADER, id)
-  headers.set(PEERJS_OWNER_HEADER, toBase64url(new Uint8Array(owner)))
-  const shard = (c.env as Bindings).PEERJS_SHARDS.getByName(peerjsShardOf(id))
-  return shard.fetch(new Request(new URL(c.req.url).origin, { headers }))
+  const { id = '', token } = c.req.query()
+  if (isUpgrade(c.req.raw) && !(isPeerjsId(id) && token))
+    return refuseUpgrade(c.req.raw, 'bad-request', 0, 'invalid id or token')
+  const owner = await crypto.subtle.digest('SHA-256', new Uint8Array(utf8(token ?? '')))
+  return openCompatSocket(c, (c.env as Bindings).PEERJS_SHARDS, 'compat/peerjs', peerjsShardOf(id), {
+    [PEERJS_ID_HEADER]: id,
+    [PEERJS_OWNER_HEADER]: toBase64url(new Uint8Array(owner)),
+  })
 }

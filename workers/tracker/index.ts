@@ -1,14 +1,14 @@
 // The route of the WebTorrent tracker. docs/compat/tracker.md shows its use.
 
 import { oneOf } from '../../protocol/core/settings/setting-types.ts'
-import { jsonSocketHeaders } from '../core/access/json-socket-headers.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
+import { type CompatObjects, openCompatSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
-  readonly TRACKERS: Namespace<{ fetch(request: Request): Promise<Response> }>
+  readonly TRACKERS: CompatObjects
   readonly COMPAT_TRACKER?: string
 }
 
@@ -37,7 +37,5 @@ export const tracker: EdgeFeature = {
 async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
   if (env.COMPAT_TRACKER === 'off') return refuse(c, 403, 'forbidden', 'COMPAT_TRACKER is off on this edge')
-  const headers = await jsonSocketHeaders(c, 'compat/tracker')
-  if (headers instanceof Response) return headers
-  return env.TRACKERS.getByName(c.get('network')).fetch(new Request(new URL(c.req.url).origin, { headers }))
+  return openCompatSocket(c, env.TRACKERS, 'compat/tracker', c.get('network'))
 }

@@ -9,11 +9,13 @@ import { isUpgrade, refuse, refuseUpgrade } from '../refusal.ts'
 
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
 
-/** `room` names the object. On a closed edge, the token must allow that room. */
+/** On a closed edge, the token must allow `room`. By default, the room also names the object. */
 export async function openCompatSocket(
   c: EdgeContext,
   objects: CompatObjects,
   room: string,
+  objectName = roomObjectName(c.get('network'), room),
+  moreHeaders: Readonly<Record<string, string>> = {},
 ): Promise<Response> {
   if (!isUpgrade(c.req.raw))
     return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
@@ -22,13 +24,14 @@ export async function openCompatSocket(
   const admitted = await admitForeignClient(c, room)
   if (typeof admitted === 'string') return refuseUpgrade(c.req.raw, 'not-allowed', 0, admitted)
   const headers = {
+    ...moreHeaders,
     Upgrade: 'websocket',
     [SOCKET_EXPIRY_HEADER]: `${admitted}`,
     ...(await addressHeader(c.req.raw, c.env)),
   }
   // The object does not get the query, because the token is in it.
   const request = new Request(new URL(c.req.url).origin, { headers })
-  return objects.getByName(roomObjectName(c.get('network'), room)).fetch(request)
+  return objects.getByName(objectName).fetch(request)
 }
 
 export function refuseSwitchedOff(c: EdgeContext, setting: string): Response {
