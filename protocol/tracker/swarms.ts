@@ -12,6 +12,8 @@ import {
 
 interface Member {
   readonly peerId: string
+  /** Orders the sockets with the same peer id. The first to announce it has the lowest rank. */
+  readonly rank: number
   readonly isSeeder: boolean
   readonly announces: number
   /** Offers go to the other members in rotation, so a client with one offer at a time reaches them all. */
@@ -63,7 +65,9 @@ export class Swarms<Socket> {
       return [[socket, { action, info_hash: hash, 'failure reason': 'too many swarms on this socket' }]]
     const isSeeder = fields.left === 0 || fields.event === 'completed'
     const announces = (known?.announces ?? 0) + 1
-    const member = { peerId, isSeeder, announces, cursor: known?.cursor ?? randomU32(this.#random) }
+    const rank =
+      known?.peerId === peerId ? known.rank : (this.#withId(hash, peerId).at(-1)?.[1].rank ?? 0) + 1
+    const member = { peerId, rank, isSeeder, announces, cursor: known?.cursor ?? randomU32(this.#random) }
     joined.set(hash, member)
     this.#join(socket, hash, member)
     const interval =
@@ -85,8 +89,7 @@ export class Swarms<Socket> {
   #answer(hash: string, from: Member, fields: JsonFields): Messages<Socket> {
     const message = relayed('answer', hash, from, fields)
     if (message === undefined) return []
-    return this.#members(hash)
-      .filter(([, { peerId }]) => peerId === fields.to_peer_id)
+    return this.#withId(hash, fields.to_peer_id)
       .slice(0, TRACKER_RECEIVERS_MAX)
       .map(([socket]) => [socket, message])
   }
@@ -111,6 +114,12 @@ export class Swarms<Socket> {
 
   #members(hash: string): readonly (readonly [Socket, Member])[] {
     return [...(this.#swarms.get(hash) ?? [])]
+  }
+
+  #withId(hash: string, id: unknown): readonly (readonly [Socket, Member])[] {
+    return this.#members(hash)
+      .filter(([, { peerId }]) => peerId === id)
+      .sort(([, a], [, b]) => a.rank - b.rank)
   }
 
   #join(socket: Socket, hash: string, member: Member): void {

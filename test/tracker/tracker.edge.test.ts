@@ -7,7 +7,7 @@ import { SOCKET_EXPIRY_HEADER } from '../../protocol/core/access/socket-expiry.t
 import { JSON_LENGTH_MAX } from '../../protocol/core/json-socket.ts'
 import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { ADDRESS_CONNECTIONS_MAX } from '../../protocol/core/rate-limit/gateway-limits.ts'
-import { TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from '../../protocol/tracker/limits.ts'
+import { TRACKER_RECEIVERS_MAX, TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from '../../protocol/tracker/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { INVALID_JSON_FRAMES, jsonClient } from '../support/edge/json-client.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
@@ -72,6 +72,22 @@ it('tracker: hostile frames reach no member, and a flood closes only its own soc
   expect(await mallory.closeReason).toBe('flooding')
   await member('hostile', 'alice', { offers: [OFFER] })
   expect(await bob.next()).toEqual(announce('alice', OFFER))
+})
+
+it('tracker: a member still gets its answers after older sockets copy its peer id', async () => {
+  const copies = await Promise.all(
+    Array.from({ length: TRACKER_RECEIVERS_MAX }, () => member('copy', 'mallory')),
+  )
+  const [alice, bob] = [await member('copy', 'alice'), await member('copy', 'bob')]
+  for (const client of [...copies, alice]) {
+    client.send(announce('alice'))
+    await client.next()
+  }
+  bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
+  bob.send({ action: 'scrape' })
+  await bob.next()
+  alice.send({ action: 'scrape' })
+  expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
 it('tracker: limits the swarms of a socket, also after hibernation', async () => {
