@@ -1,6 +1,6 @@
 // The messages of the PeerJS protocol, and the shard of each id.
 
-import { type JsonFields, jsonFields } from '../core/json-socket.ts'
+import { JSON_LENGTH_MAX, type JsonFields, jsonFields } from '../core/json-socket.ts'
 import { PEERJS_ID_LENGTH_MAX, PEERJS_SHARDS } from './limits.ts'
 
 export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
@@ -40,7 +40,9 @@ export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal 
   // The receiving client throws if an offer has no payload.
   if (type !== 'LEAVE' && typeof jsonFields(payload).connectionId !== 'string') return undefined
   try {
-    return { type, src, dst, text: JSON.stringify({ type, src, dst, payload }) }
+    const text = JSON.stringify({ type, src, dst, payload })
+    // A number such as 1e20 grows when it is encoded again.
+    return text.length > JSON_LENGTH_MAX ? undefined : { type, src, dst, text }
   } catch {
     // The payload is nested too deeply.
     return undefined

@@ -60,6 +60,8 @@ it('peerjs: hostile frames reach no peer, and a flood closes only its own socket
   for (const frame of INVALID_JSON_FRAMES) mallory.socket.send(frame)
   for (const wrong of [{ type: 'EXPIRE' }, { type: 'ERROR' }, { payload: null }, { dst: ['b'] }])
     mallory.send({ ...offer('b'), ...wrong })
+  const growing = `[${Array(4_000).fill('1e20')}]`
+  mallory.socket.send(`{"type":"LEAVE","dst":"b","payload":${growing}}`)
   mallory.send({ ...offer('b'), src: 'a', extra: 1 })
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'm' })
   for (let i = 0; i < 60; i++) mallory.socket.send('x'.repeat(JSON_LENGTH_MAX))
