@@ -14,8 +14,11 @@ export function parseTopicFrame(text: string): TopicFrame | undefined {
     const { type, topic, topics, data = null } = JSON.parse(text) as Record<string, unknown>
     if (type === 'ping') return { type }
     // Deeply nested data can throw in `stringify`, so it is encoded here.
-    if (type === 'publish' && typeof topic === 'string')
-      return { type, topic, dataJson: JSON.stringify(data) }
+    if (type === 'publish' && typeof topic === 'string') {
+      const dataJson = JSON.stringify(data)
+      // A number such as 1e20 grows when it is encoded again, which would evade the limits.
+      return dataJson.length > text.length ? undefined : { type, topic, dataJson }
+    }
     if (type !== 'subscribe' && type !== 'unsubscribe') return undefined
     return Array.isArray(topics) && topics.every((each) => typeof each === 'string')
       ? { type, topics }

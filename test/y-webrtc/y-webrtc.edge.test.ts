@@ -50,6 +50,7 @@ it('y-webrtc: a hostile frame closes only its socket', async () => {
       '[]',
       '{"type":"subscribe","topics":7}',
       '{"type":"publish","topic":{}}',
+      '{"type":"publish","topic":"honest","data":[1e20,1e20,1e20,1e20]}',
       new Uint8Array(3),
     ],
     'too-large': [' '.repeat(70_000), JSON.stringify({ type: 'subscribe', topics: ['x'.repeat(20_000)] })],
