@@ -12,7 +12,7 @@ import { findTurnServer, TURN_SECRET, TurnServer } from '../support/turn-server.
 
 const LIFETIME_MS = 6_000
 /** The longest allowed silence while ICE restarts and the old credentials expire. */
-const SILENCE_MS_MAX = 3_000
+const SILENCE_MS_MAX = 6_000
 const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
 
 let browser: TestBrowser

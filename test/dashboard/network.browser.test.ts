@@ -227,6 +227,8 @@ describe('administration', () => {
 
   it('network page: an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {
     const [good, outlaw] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
+    // The page asks about a peer once, so the edge must know both first.
+    for (const { id } of [good, outlaw]) await expect.poll(() => edgeSaysOf(id)).toBeNull()
     const tab = await open('#network/administered')
     await tab.says('.peer-finder .empty', /^2 peers/)
     const chooses = async (id: string) => {

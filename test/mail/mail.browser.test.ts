@@ -264,6 +264,8 @@ describe('mail for a peer with a link', () => {
     await begins(alice, bob.id, 'to nobody')
     await arrives(bob.page, 'crash')
     await expect.poll(() => heardBy(bob.page)).toEqual([['to nobody', 'mailbox']])
+    // A message comes again if the tab crashes before it has left the inbox.
+    await bob.page.waitForFunction('mailed.waypost.status().report.mail.inbox === 0')
     await browser.killPage(bob.page)
     await begins(alice, bob.id, 'to a dead tab')
     const tab = await browser.tabBeside(bob.page)

@@ -66,7 +66,11 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
 const share = (page: Page, to?: string) =>
   page.evaluate(async (name) => {
     const { room } = globalThis.call
-    const stream = await navigator.mediaDevices.getUserMedia({ audio: true, video: true })
+    // Small pictures, because other tests share the cores.
+    const stream = await navigator.mediaDevices.getUserMedia({
+      audio: true,
+      video: { width: 160, height: 120 },
+    })
     const peer = room.peers.find(({ presence }) => presence.name === name)
     globalThis.call.end = room.addMedia(stream, peer && { to: peer })
   }, to)
