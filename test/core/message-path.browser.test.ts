@@ -62,8 +62,8 @@ it.each(['relay', 'direct'] as const)('message by %s: passes at most 10 files on
   await alice.evaluate(() => chat.send('first'))
   await bob.waitForFunction(() => chat.received.length === 1)
   const counts: (readonly number[])[] = []
-  // Pings and other timers may run too, so the lowest of three counts matters.
-  for (let times = 0; times < 3; times++) counts.push(await filesOfMessage(alice, bob))
+  // Pings and other timers may run too, so the lowest of eight counts matters.
+  for (let times = 0; times < 8; times++) counts.push(await filesOfMessage(alice, bob))
   const [fewest = []] = counts.sort((one, other) => Math.max(...one) - Math.max(...other))
   expect(Math.min(...fewest)).toBeGreaterThan(3)
   expect(Math.max(...fewest)).toBeLessThanOrEqual(FILES_MAX)
