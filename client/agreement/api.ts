@@ -21,7 +21,7 @@ export interface Agreement<Value = unknown> extends Closable {
   readonly members: readonly PeerId[]
   /** Resolves when the value is final. Rejects with `declined` if another proposal for the key wins. After `timeout` it can still become final. */
   propose(key: string, value: Value, options?: Limits): Promise<Decision<Value>>
-  /** Proposes the whole new list of members, at most 64. The old members decide. */
+  /** Proposes the whole new list of members, at most 500. The old members decide. */
   updateMembers(members: readonly PeerId[], options?: Limits): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined

@@ -3,7 +3,7 @@
 import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
-import { UNCHECKED_FRAMES_MAX } from '../../protocol/agreement/limits.ts'
+import { AGREEMENT_FRAME_BYTES_MAX, UNCHECKED_FRAMES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type { MemberEffect, MemberInput, VotingRecord } from '../../protocol/agreement/member/types.ts'
 import {
@@ -51,9 +51,7 @@ export class Member {
     this.#host = host
     this.#owner = owner
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
-    // An attacker that could predict the samples would know whom to answer falsely.
-    const random = () => new Reader(host.suite.random(4)).u32() / 2 ** 32
-    this.machine = new MemberMachine(host.self.id, new Ledger(founding), random)
+    this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
     this.#inTurn(() => this.#loadDecisions())
     // Tabs of one identity share their key. Only the tab with the lock votes.
     this.#storage.lock('voting').then((unlock) => {
@@ -71,6 +69,7 @@ export class Member {
   }
 
   receive(from: string, bytes: Uint8Array): void {
+    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) return this.#host.dropped('too-large')
     const waiting = this.#unchecked.get(from) ?? 0
     if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) return this.#host.dropped('rate-limited')
     this.#unchecked.set(from, waiting + 1)
@@ -118,8 +117,6 @@ export class Member {
     switch (effect.kind) {
       case 'send':
         return this.#send(effect.to, effect.message)
-      case 'poll':
-        return this.#poll(effect.to, effect.message)
       case 'vote':
         return this.#vote(effect.to, effect.ballot)
       case 'save':
@@ -141,19 +138,10 @@ export class Member {
     if (isFor(self)) this.give({ kind: 'message', from: self, message })
   }
 
-  /** A poll does not wait for partners that are away. */
-  #poll(partners: readonly string[], message: Extract<Message, { kind: 'poll' }>): void {
-    const tabs = this.#owner.tabs().filter(({ id }) => partners.includes(id))
-    const bytes = encodeMessage(message)
-    for (const tab of tabs) this.#owner.send(tab, bytes)
-    const away = partners.filter((peer) => !tabs.some(({ id }) => id === peer))
-    this.give({ kind: 'answers', poll: message.poll, from: away, preferences: [] })
-  }
-
   async #vote(to: string, ballot: Ballot): Promise<void> {
     const { self, suite } = this.#host
     const { founding, epoch } = this.machine.ledger
-    if (!(await signersOf(suite.hash, epoch, ballot.number)).has(self.id)) return
+    if (ballot.phase === 'commit' && !(await signersOf(suite.hash, epoch, ballot.number)).has(self.id)) return
     const signature = await signBallot(self.key, founding.id, epoch, ballot)
     this.#send(to, { kind: 'vote', ...ballot, signer: self.id, signature })
   }

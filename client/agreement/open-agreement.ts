@@ -2,7 +2,6 @@
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeVertex, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
-import { quorumOf } from '../../protocol/agreement/ledger.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -88,9 +87,8 @@ export class OpenAgreement {
       .tabs()
       .filter((tab) => this.#isConnected || this.#host.links.of(tab)?.isReachable)
     const present = new Set([self, ...reached.map(({ id }) => id)])
-    const hasQuorum =
-      epoch.members.filter((peer) => present.has(peer)).length >= quorumOf(epoch.members.length)
-    this.#become(hasQuorum && (this.#isConnected || !epoch.isSampled) ? 'ready' : 'halted')
+    const hasQuorum = epoch.members.filter((peer) => present.has(peer)).length >= epoch.quorum
+    this.#become(hasQuorum && (this.#isConnected || !epoch.isLarge) ? 'ready' : 'halted')
   }
 
   close(error?: WaypostError): Promise<void> {
@@ -257,6 +255,7 @@ export class OpenAgreement {
 }
 
 function fullError(): WaypostError {
-  const hint = 'Raise AGREEMENT_BYTES_MAX at the edge. Until then, the members decide over their links.'
+  const hint =
+    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, only an agreement of up to 64 members goes on.'
   return new WaypostError('too-large', 'the edge stores no more decisions of this agreement', { hint })
 }

@@ -9,7 +9,6 @@ import {
   AGREEMENT_RATE,
   AGREEMENT_SOCKETS_MAX,
   AGREEMENT_UNREAD_MAX,
-  BROADCAST_PACING,
   PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
 import { nextMembers } from '../../protocol/agreement/network-members.ts'
@@ -40,8 +39,9 @@ import {
   sendTo,
   upgraded,
 } from '../core/websocket.ts'
+import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
-import { StoredLog } from './stored-log.ts'
+import { type Peers, StoredLog } from './stored-log.ts'
 
 interface LogSettings extends Given<typeof AGREEMENT_SETTINGS>, LeaseSettings, ProtectionSettings {
   readonly ROOMS: {
@@ -71,8 +71,13 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   readonly #alarm = new Alarm(this.ctx, true)
   readonly #leases = new Leases(this.ctx, this.env, this.#alarm)
   readonly #unread = new UnreadBytes(this.ctx, AGREEMENT_UNREAD_MAX)
-  /** Frames for all sockets. They leave when their task ends. */
-  readonly #broadcasts: Uint8Array[] = []
+  readonly #outbox = new Outbox({
+    sourceOf: (socket) => this.#sockets.get(socket)?.source,
+    send: (socket, frame) => this.#send(socket, frame),
+    overflowed: (socket) => this.#remove(socket, 'slow-reader'),
+  })
+  /** These leave when their task ends. So the room enforces a ban before its members learn of it. */
+  readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
   #log: StoredLog | undefined
   #queue: Promise<unknown> = Promise.resolve()
 
@@ -166,7 +171,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   #inTurn<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     const done = this.#queue.then(async () => {
       const result = await task(this.#log ?? (await this.#open()))
-      for (const frame of this.#broadcasts.splice(0)) await this.#broadcast(frame)
+      for (const [frame, to] of this.#broadcasts.splice(0)) this.#broadcast(frame, to)
       return result
     })
     // After a failure, the memory may differ from the storage. The next task reads it again.
@@ -181,7 +186,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
       kv: this.ctx.storage.kv,
       name: this.#name,
       bytesMax: this.#settings.AGREEMENT_BYTES_MAX,
-      broadcast: (message) => this.#broadcasts.push(encodeBatch([message])),
+      send: (frame, to) => this.#broadcasts.push([frame, to]),
       decided: (vertex) => this.#decided(vertex),
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
@@ -294,18 +299,12 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     this.#send(socket, encodeWelcome({ edge, pass, founding: ledger?.founding.bytes ?? new Uint8Array() }))
   }
 
-  /** The platform copies a frame for each socket. So the later sockets wait until the earlier ones have read theirs. */
-  async #broadcast(frame: Uint8Array): Promise<void> {
-    const { bytes, checkEveryMs, waitMaxMs } = BROADCAST_PACING
-    const sockets = [...this.#sockets.keys()]
-    const untilMs = Date.now() + waitMaxMs
-    const step = Math.ceil(bytes / frame.length)
-    for (let at = 0; at < sockets.length; at += step) {
-      const unread = () => sockets.slice(0, at).reduce((sum, socket) => sum + socket.bufferedAmount, 0)
-      while (unread() > bytes && Date.now() < untilMs) await scheduler.wait(checkEveryMs)
-      for (const socket of sockets.slice(at, at + step))
-        if (this.#sockets.has(socket)) this.#send(socket, frame)
-    }
+  #broadcast(frame: Uint8Array, to: Peers | undefined): void {
+    const sockets = [...this.#sockets].filter(([, { peer }]) => to?.has(peer) ?? true)
+    this.#outbox.add(
+      frame,
+      sockets.map(([socket]) => socket),
+    )
   }
 
   #send(socket: WebSocket, frame: Uint8Array): void {

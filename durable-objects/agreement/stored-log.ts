@@ -6,12 +6,18 @@ import {
   isSignedFor,
   roomHash,
   signBallot,
+  signersOf,
   signVertex,
 } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeMessage, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
+import { decodeMessage, encodeBatch, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { SYNC_BYTES } from '../../protocol/agreement/limits.ts'
-import { type LogEffect, LogMachine, type OfferRecord } from '../../protocol/agreement/log/machine.ts'
+import {
+  isForSigners,
+  type LogEffect,
+  LogMachine,
+  type OfferRecord,
+} from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
 import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -22,12 +28,15 @@ import { peerIdText } from '../../protocol/core/peer-id.ts'
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
+export type Peers = Pick<Epoch, 'has'>
+
 export interface LogOwner {
   readonly kv: SyncKvStorage
   /** The network and the room. */
   readonly name: string
   readonly bytesMax: number
-  broadcast(message: Uint8Array): void
+  /** Without `to`, the frame is for all peers. */
+  send(frame: Uint8Array, to?: Peers): void
   decided(vertex: Vertex): void
 }
 
@@ -42,6 +51,8 @@ export class StoredLog {
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
+  /** One copy of the stored lock serves all members that ask for it. */
+  #lockFrame: Uint8Array | undefined
 
   static async open(owner: LogOwner): Promise<StoredLog> {
     const stored = owner.kv.get<Uint8Array>('seed')
@@ -100,7 +111,7 @@ export class StoredLog {
   async receive(from: string, bytes: Uint8Array): Promise<readonly Uint8Array[] | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
     if (typeof message === 'string') return message === 'other-number' ? [] : undefined
-    if (message.kind === 'sync') return this.#since(message.number)
+    if (message.kind === 'sync') return this.#since(message.number, (await this.#signers()).has(from))
     if (message.kind !== 'proposal' || message.vertex.proposer === from) await this.#give(from, message)
     return []
   }
@@ -114,7 +125,7 @@ export class StoredLog {
     return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
   }
 
-  #since(first: number): readonly Uint8Array[] {
+  #since(first: number, isSigner: boolean): readonly Uint8Array[] {
     const { ledger, current } = this.#machine as LogMachine
     const messages: Uint8Array[] = []
     let number = Math.max(1, first)
@@ -123,7 +134,13 @@ export class StoredLog {
       messages.push(decision)
       bytes += decision.length
     }
-    return [...messages, ...(number === ledger.number ? current.map(encodeMessage) : []), this.#headMessage()]
+    const rest = number === ledger.number ? current.filter((each) => isSigner || !isForSigners(each)) : []
+    return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
+  }
+
+  #signers(): Promise<Peers> {
+    const { epoch, number } = this.ledger as Ledger
+    return signersOf(suite.hash, epoch, number)
   }
 
   async #load(): Promise<void> {
@@ -145,17 +162,21 @@ export class StoredLog {
     const offered = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offered)
     // The object may have slept while its sockets stayed open. A head makes members repeat their approvals and votes.
-    if (open.length > 0) this.#owner.broadcast(this.#headMessage())
+    if (open.length > 0) this.#owner.send(encodeBatch([this.#headMessage()]))
     if (offered?.ballot.number === ledger.number)
       await this.#give(this.edge, await this.#sign(offered.ballot))
   }
 
   async #give(from: string, message: Message): Promise<void> {
     if (this.#isFull) return
-    for (const effect of this.#machine?.receive({ kind: 'message', from, message }, Date.now()) ?? []) {
+    const signers = await this.#signers()
+    for (const effect of (this.#machine as LogMachine).receive(
+      { kind: 'message', from, message },
+      Date.now(),
+    )) {
       // A vote is the last effect. So all writes of one input are one transaction.
       if (effect.kind === 'vote') await this.#give(this.edge, await this.#sign(effect.ballot))
-      else this.#perform(effect)
+      else this.#perform(effect, signers)
     }
   }
 
@@ -163,11 +184,19 @@ export class StoredLog {
     return this.#head.bytes >= this.#owner.bytesMax
   }
 
-  #perform(effect: Exclude<LogEffect, { kind: 'vote' }>): void {
+  #perform(effect: Exclude<LogEffect, { kind: 'vote' }>, signers: Peers): void {
     const { kv } = this.#owner
     switch (effect.kind) {
       case 'broadcast':
-        return this.#owner.broadcast(encodeMessage(effect.message))
+        return this.#owner.send(
+          encodeBatch([encodeMessage(effect.message)]),
+          isForSigners(effect.message) ? signers : undefined,
+        )
+      case 'storeLock':
+        return kv.put('lock', encodeMessage(effect.certificate).slice())
+      case 'sendLock':
+        this.#lockFrame ??= encodeBatch([kv.get<Uint8Array>('lock') as Uint8Array])
+        return this.#owner.send(this.#lockFrame, new Set([effect.to]))
       case 'storeProposal':
         return kv.put(`open/${effect.vertex.id}`, effect.vertex)
       case 'deleteProposal':
@@ -186,7 +215,9 @@ export class StoredLog {
     kv.put(`decision/${number}`, bytes)
     kv.put('head', { number: number + 1, bytes: this.#head.bytes + bytes.length })
     if (vertex.key === 'members') kv.put('epoch', vertex)
-    if (this.#isFull) this.#owner.broadcast(this.#headMessage())
+    kv.delete('lock')
+    this.#lockFrame = undefined
+    if (this.#isFull) this.#owner.send(encodeBatch([this.#headMessage()]))
     this.#owner.decided(vertex)
   }
 

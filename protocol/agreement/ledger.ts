@@ -2,7 +2,7 @@
 
 import { isPeerId } from '../core/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
-import type { Vertex } from './types.ts'
+import type { Phase, Vertex } from './types.ts'
 
 /** The members from one `members` vertex to the next. */
 export class Epoch {
@@ -22,13 +22,22 @@ export class Epoch {
     return this.#set.has(peer)
   }
 
-  get isSampled(): boolean {
+  get isLarge(): boolean {
     return this.members.length > TWO_PHASE_MEMBERS_MAX
   }
 
-  /** Signatures in a certificate. */
+  /** Over two thirds of the members. */
   get quorum(): number {
-    return quorumOf(Math.min(this.members.length, SIGNERS_MAX))
+    return quorumOf(this.members.length)
+  }
+
+  /** Returns the number of signatures in a certificate. Only the drawn signers commit. */
+  signaturesFor(phase: Phase): number {
+    return phase === 'offer'
+      ? 1
+      : phase === 'commit'
+        ? Math.min(this.quorum, quorumOf(SIGNERS_MAX))
+        : this.quorum
   }
 }
 
@@ -93,17 +102,17 @@ export class Ledger {
   }
 
   /**
-   * Opens a vertex, unless the rules forbid it. A proposer at its limit loses its oldest vertex that is not in `kept`, and that
+   * Opens a vertex, unless the rules forbid it. A proposer at its limit loses its oldest vertex other than `kept`, and that
    * vertex is returned.
    */
-  add(vertex: Vertex, kept: readonly string[] = []): Vertex | undefined {
+  add(vertex: Vertex, kept?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
     this.open.set(vertex.id, vertex)
     const limit = openProposalsMax(this.epoch.members.length)
     if (this.open.size <= limit) return undefined
     const own = [...this.open.values()].filter(({ proposer }) => proposer === vertex.proposer)
     if (own.length <= limit) return undefined
-    const [oldest = vertex] = own.filter(({ id }) => !kept.includes(id)).sort((a, b) => a.timeMs - b.timeMs)
+    const [oldest = vertex] = own.filter(({ id }) => id !== kept).sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
     return oldest
   }

@@ -2,14 +2,9 @@
 
 import { KIB, MIB } from '../core/units.ts'
 
-/**
- * Members of an agreement. More would sample each other, which has worked only in the simulator (docs/decisions/0036-agreement-size.md).
- * Above: a RangeError, and the edge lists no further member of a network.
- */
-export const MEMBERS_MAX = 64
-/** The format's limit: a list of members must fit into the value of one vertex, at 32 bytes each. */
-export const LIST_MEMBERS_MAX = 500
-/** Up to this many members, all sign in two phases. More members sample each other, and then some sign. */
+/** A list of members must fit into the value of one vertex, at 32 bytes each. Above: a RangeError. */
+export const MEMBERS_MAX = 500
+/** Up to this many members vote in two phases, and can go on without the edge. More members vote in three phases. */
 export const TWO_PHASE_MEMBERS_MAX = 64
 /** Signers drawn for each decision of a large agreement. Their certificate has 353 kB. */
 export const SIGNERS_MAX = 100
@@ -34,24 +29,7 @@ export const CATCH_UP_DECISIONS = 4
 /** Members asked whether they know a later decision, or another offer of the edge. */
 export const GOSSIP_PEERS = 3
 
-/** Snowflake+, with the numbers of docs/decisions/0031-agreement.md. */
-export const SAMPLING = {
-  partners: 64,
-  sampleSize: 20,
-  concurrentPolls: 4,
-  /** Equal answers that change a member's preference. */
-  toPrefer: 11,
-  /** Equal answers that make a poll a success. */
-  toSucceed: 15,
-  /** Successes in a row that accept a vertex. */
-  toAccept: 8,
-  /** A slower answer counts as missing. */
-  timeoutMs: 2_000,
-  /** Polls until the next timeout of the leader. So a hopeless decision costs little. */
-  pollsMax: 64,
-} as const
-
-/** A frame holds the largest certificate. A larger one closes the socket. */
+/** A peer's frame holds the certificate of any decision. The edge closes the socket for a larger one, and a client drops it. */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 /** The edge adds decisions to its answer to `sync` until it has this size. */
 export const SYNC_BYTES = 512 * KIB
@@ -65,16 +43,25 @@ export const AGREEMENT_SOCKETS_MAX = 1_000
 export const PEER_SOCKETS_MAX = 8
 /** Bytes that wait for slow readers: half the memory of an object. Above this, sockets are closed. */
 export const AGREEMENT_UNREAD_MAX = 64 * MIB
-/**
- * A broadcast leaves in steps of this many bytes, and each step waits until at most as many are unread. That is more than one address can
- * leave unread. After `waitMaxMs` the rest leaves at once, because members would give up on the edge.
- */
-export const BROADCAST_PACING = { bytes: 24 * MIB, checkEveryMs: 20, waitMaxMs: 4_000 } as const
+export const OUTBOX = {
+  /** Frames up to this size never wait for other sockets. */
+  smallFrameBytes: 32 * KIB,
+  /** Larger frames wait while this many of their bytes are unread, in all or at the socket's address. */
+  unreadMax: 24 * MIB,
+  addressUnreadMax: 12 * MIB,
+  /** A frame that is unread for this time no longer holds up others. */
+  waitMaxMs: 4_000,
+  checkEveryMs: 20,
+  /** Bytes that wait for one socket. Above: `slow-reader`. */
+  queueBytesMax: 8 * MIB,
+} as const
 /** Frames of one peer that wait for their check in a client. Further ones are dropped. */
 export const UNCHECKED_FRAMES_MAX = 64
 export const AGREEMENT_PING_MS = 20_000
 
 /** A network's first list needs this many members, the fewest that tolerate a malicious one. */
 export const NETWORK_MEMBERS_MIN = 4
+/** Each new list is a decision that the edge stores, and a small agreement goes on without the edge. */
+export const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
 /** Members of a network from one address block, unless tokens name their users. */
 export const BLOCK_MEMBERS_MAX = 4

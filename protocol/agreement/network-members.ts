@@ -1,7 +1,7 @@
 // Chooses the members that the edge proposes for a network's agreement.
 
 import { changesMax } from './ledger.ts'
-import { BLOCK_MEMBERS_MAX, MEMBERS_MAX, NETWORK_MEMBERS_MIN } from './limits.ts'
+import { BLOCK_MEMBERS_MAX, NETWORK_MEMBERS_MAX, NETWORK_MEMBERS_MIN } from './limits.ts'
 
 export interface Applicant {
   readonly peer: string
@@ -27,7 +27,7 @@ export function nextMembers(
     const { peer, userId, block } = applicant
     const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
     const count = counts.get(group) ?? 0
-    if (wanted.has(peer) || wanted.size === MEMBERS_MAX) continue
+    if (wanted.has(peer) || wanted.size === NETWORK_MEMBERS_MAX) continue
     if (count < (userId === undefined ? BLOCK_MEMBERS_MAX : 1)) wanted.add(peer)
     counts.set(group, count + 1)
   }

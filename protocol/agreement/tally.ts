@@ -1,7 +1,7 @@
 // A leader counts the approvals of members, and their votes. The edge leads first, then members do.
 
-import { type Ledger, quorumOf } from './ledger.ts'
-import type { Certificate, Vertex, Vote } from './types.ts'
+import type { Epoch, Ledger } from './ledger.ts'
+import type { Certificate, Phase, Vertex, Vote } from './types.ts'
 
 export class Approvals {
   readonly #ofMember = new Map<string, ReadonlySet<string>>()
@@ -17,7 +17,7 @@ export class Approvals {
 
   /** Returns the open vertices that over two thirds of the members approve. */
   candidates({ open, epoch }: Ledger): readonly Vertex[] {
-    const needed = quorumOf(epoch.members.length)
+    const needed = epoch.quorum
     if (this.#ofMember.size < needed) return []
     return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= needed)
   }
@@ -31,15 +31,15 @@ export class Approvals {
 
 /** The votes of one round. Only the first vote of a signer in each phase counts. */
 export class Tally {
-  readonly #votes = { offer: new Map<string, Vote>(), prepare: new Map(), commit: new Map() }
+  readonly #votes = new Map<Phase, Map<string, Vote>>()
 
   /** Returns the certificate if this vote completes it. */
-  add(vote: Vote, vertex: Vertex, quorum: number): Certificate | undefined {
+  add(vote: Vote, vertex: Vertex, epoch: Epoch): Certificate | undefined {
     const { phase, number, round } = vote
-    const all: Map<string, Vote> = this.#votes[phase]
+    const all = this.#votes.get(phase) ?? new Map<string, Vote>()
     if (all.has(vote.signer)) return undefined
-    all.set(vote.signer, vote)
-    const needed = phase === 'offer' ? 1 : quorum
+    this.#votes.set(phase, all.set(vote.signer, vote))
+    const needed = epoch.signaturesFor(phase)
     if (all.size < needed) return undefined
     const votes = [...all.values()].filter((each) => each.vertex === vertex.id)
     return votes.length === needed ? { kind: 'certificate', phase, number, round, vertex, votes } : undefined

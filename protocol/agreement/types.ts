@@ -16,7 +16,7 @@ export interface Vertex {
   readonly bytes: Uint8Array
 }
 
-export type Phase = 'offer' | 'prepare' | 'commit'
+export type Phase = 'offer' | 'prepare' | 'precommit' | 'commit'
 
 /** The signed part of a vote. */
 export interface Ballot {
@@ -52,27 +52,18 @@ export interface Status {
   readonly approved: readonly string[]
 }
 
-export interface Answer {
-  readonly kind: 'answer'
-  readonly poll: number
-  /** A vertex, `NO_VERTEX`, or undefined if the sender knows no offer. */
-  readonly preference: string | undefined
-}
-
 export type Message =
   | Vote
   | Certificate
   | Status
-  | Answer
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
-  | { readonly kind: 'poll'; readonly number: number; readonly poll: number }
   /** Asks for all that happened from this number on. */
   | { readonly kind: 'sync'; readonly number: number }
   /** Ends the edge's answer to `sync`, with the number that the edge is deciding. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
 
-/** The preference of a member that knows an offer, and approves none. */
-export const NO_VERTEX = ''
+/** The round of the edge's last offer for a number, in a large agreement. */
+export const FINAL_ROUND = 2 ** 31
 
 /** Addresses besides the ids of peers. `MEMBERS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

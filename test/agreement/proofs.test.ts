@@ -115,8 +115,6 @@ it('messages: each kind survives the wire, and cut or changed bytes never throw'
     { kind: 'status', number: 1, round: 2, approved: [vertex.id] },
     { kind: 'sync', number: 3 },
     { kind: 'head', number: 3, isFull: true },
-    { kind: 'poll', number: 1, poll: 7 },
-    ...[undefined, '', vertex.id].map((preference) => ({ kind: 'answer', poll: 7, preference }) as const),
   ]
   const [ledger, random] = [new Ledger(founding), new Random(1)]
   for (const message of messages) {

@@ -65,7 +65,7 @@ it("ledger: a ninth open proposal replaces its proposer's oldest, unless that is
     Vertex,
     Vertex,
   ]
-  const replaced = vertices.map((vertex) => ledger.add(vertex, [vertices[0].id]))
+  const replaced = vertices.map((vertex) => ledger.add(vertex, vertices[0].id))
   expect(replaced.filter(Boolean)).toEqual([vertices[1], vertices[2]])
 })
 
@@ -121,7 +121,7 @@ function certificateOf(phase: Phase, round: number, vertex: Vertex, signer = EDG
 
 /** One member of four, which hears only what the test gives it. */
 function lonelyMember() {
-  const world = new World({ members: 4, hostile: 0, isExact: true }, new Random(1))
+  const world = new World({ members: 4, hostile: 0 }, new Random(1))
   const peer = world.peers[0] as Peer
   const effects: MemberEffect[] = []
   world.observe = (_, effect) => effects.push(effect)
@@ -167,7 +167,7 @@ it('member: with a lock from before a reload, refuses another vertex of a later 
 it.each([5, 70])(
   'agreement of %i members: a proposal without enough approvals waits, and another goes first',
   (members) => {
-    const world = new World({ members, hostile: 0, isExact: false }, new Random(1))
+    const world = new World({ members, hostile: 0 }, new Random(1))
     const [proposer] = world.peers as [Peer]
     world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
     for (const key of ['unpopular', 'popular']) {

@@ -79,7 +79,7 @@ async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }
     const signers =
       drawn === epoch
         ? await Promise.all(decision.votes.map(({ signer }) => realId(signer)))
-        : epoch.members.filter((peer) => drawn.has(peer)).slice(0, epoch.quorum)
+        : epoch.members.filter((peer) => drawn.has(peer)).slice(0, epoch.signaturesFor('commit'))
     all.push(await certify(epoch, decision, vertex, signers))
     if (vertex.key === 'members') epoch = new Epoch(vertex)
   }

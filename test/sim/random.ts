@@ -48,6 +48,12 @@ export class Random {
     return list[this.below(list.length)] as T
   }
 
+  /** Returns `count` different entries, in random order. */
+  sample<T>(list: readonly T[], count: number): T[] {
+    const left = [...list]
+    return Array.from({ length: count }, () => left.splice(this.below(left.length), 1)[0] as T)
+  }
+
   /** Returns a random time between independent events. */
   exponential(mean: number): number {
     return -Math.log(1 - this.unit()) * mean

@@ -72,7 +72,7 @@ export async function signBallot(
 /** The last draw of each epoch. */
 const draws = new WeakMap<Epoch, { readonly number: number; readonly signers: ReadonlySet<string> }>()
 
-/** Resolves to the members whose votes count for a number. Of more than 100, a shuffle by SHA-256 draws 100. */
+/** Resolves to the members whose commits count for a number. Of more than 100, a shuffle by SHA-256 draws 100. */
 export async function signersOf(hash: Hash, epoch: Epoch, number: number): Promise<Pick<Epoch, 'has'>> {
   if (epoch.members.length <= SIGNERS_MAX) return epoch
   const known = draws.get(epoch)
@@ -99,7 +99,7 @@ async function areVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  const signers = await signersOf(crypto.hash, epoch, ballot.number)
+  const signers = ballot.phase === 'commit' ? await signersOf(crypto.hash, epoch, ballot.number) : epoch
   if (ballot.phase === 'offer' || !votes.every(({ signer }) => signers.has(signer))) return false
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
@@ -107,7 +107,8 @@ async function areVotes(
 async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate): Promise<boolean> {
   const { vertex, votes } = certificate
   return (
-    votes.length === epoch.quorum && areVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
+    votes.length === epoch.signaturesFor(certificate.phase) &&
+    areVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
   )
 }
 

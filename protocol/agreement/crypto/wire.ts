@@ -9,12 +9,12 @@ import { fromBase64url } from '../../core/wire/base64url-decoder.ts'
 import { Reader, utf8, WireError, Writer } from '../../core/wire/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/wire/cbor.ts'
 import { isRuleKey } from '../ledger.ts'
-import { LIST_MEMBERS_MAX, RULE_VALUE_BYTES_MAX, SIGNERS_MAX, VALUE_BYTES_MAX } from '../limits.ts'
-import { type Ballot, type Certificate, type Message, NO_VERTEX, type Signed, type Vertex } from '../types.ts'
+import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
+import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
-const KINDS = ['proposal', 'vote', 'certificate', 'status', 'sync', 'head', 'poll', 'answer'] as const
-const PHASES = ['offer', 'prepare', 'commit'] as const
+const KINDS = ['proposal', 'vote', 'certificate', 'status', 'sync', 'head'] as const
+const PHASES = ['offer', 'prepare', 'commit', 'precommit'] as const
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /** Each of 500 members may have two open proposals. */
 const APPROVALS_MAX = 1_024
@@ -56,7 +56,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
   const peers: string[] = []
   while (reader.remaining > 0) peers.push(peerIdText(reader.bytes(PEER_ID_BYTES)))
   const members = peers.slice(key === 'founding' ? 1 : 0)
-  expect(members.length > 0 && members.length <= LIST_MEMBERS_MAX && isSorted(members))
+  expect(members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members))
   return peers
 }
 
@@ -117,15 +117,16 @@ export const writeBallot = (writer: Writer, ballot: Ballot): Writer =>
 
 export function writeCertificate(writer: Writer, certificate: Certificate): Writer {
   const votes = [...certificate.votes].sort((a, b) => (isBefore(a.signer, b.signer) ? -1 : 1))
-  writeVertex(writeHeader(writer, certificate), certificate.vertex).u8(votes.length)
+  writeVertex(writeHeader(writer, certificate), certificate.vertex).u8(Math.min(votes.length, 255))
+  if (votes.length >= 255) writer.u8(votes.length - 255)
   return votes.reduce((all, { signature }) => all.bytes(signature), writer)
 }
 
 export async function readCertificate(hash: Hash, reader: Reader): Promise<Certificate> {
   const header = readHeader(reader)
   const vertex = await readVertex(hash, reader)
-  const length = reader.u8()
-  expect(length <= SIGNERS_MAX)
+  const first = reader.u8()
+  const length = first < 255 ? first : first + reader.u8()
   const votes = await Promise.all(Array.from({ length }, () => readSigned(hash, reader)))
   expect(isSorted(votes.map(({ signer }) => signer)))
   return { kind: 'certificate', ...header, vertex, votes }
@@ -147,11 +148,6 @@ export function encodeMessage(message: Message): Uint8Array {
       return writer.u32(message.number).done()
     case 'head':
       return writer.u32(message.number).u8(Number(message.isFull)).done()
-    case 'poll':
-      return writer.u32(message.number).u32(message.poll).done()
-    case 'answer':
-      writer.u32(message.poll).u8(Number(message.preference !== undefined))
-      return writer.bytes(idBytes(message.preference ?? NO_VERTEX)).done()
   }
 }
 
@@ -190,16 +186,6 @@ async function readMessage(hash: Hash, reader: Reader): Promise<Message> {
       return { kind, number: reader.u32() }
     case 'head':
       return { kind, number: reader.u32(), isFull: reader.u8() === 1 }
-    case 'poll':
-      return { kind, number: reader.u32(), poll: reader.u32() }
-    case 'answer': {
-      const [poll, isKnown] = [reader.u32(), reader.u8() === 1]
-      return {
-        kind,
-        poll,
-        preference: !isKnown ? undefined : reader.remaining > 0 ? readId(reader) : NO_VERTEX,
-      }
-    }
     default:
       throw new WireError('unknown-type')
   }

@@ -3,16 +3,22 @@
 
 import type { Machine } from '../../core/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
-import { LEADER_TIMEOUT_MS } from '../limits.ts'
+import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
 import { Approvals, Tally } from '../tally.ts'
-import type { Ballot, Certificate, Message, Status, Vertex, Vote } from '../types.ts'
+import {
+  type Ballot,
+  type Certificate,
+  FINAL_ROUND,
+  type Message,
+  type Status,
+  type Vertex,
+  type Vote,
+} from '../types.ts'
 
-/** The edge's offers for a number. They must survive a restart: two offers for one round prove a lie. */
+/** The edge's newest offer. It must survive a restart: two offers for one round prove a lie. */
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
-  /** The vertices of all rounds. */
-  readonly vertices: readonly string[]
 }
 
 export interface LogInput {
@@ -22,12 +28,19 @@ export interface LogInput {
 }
 
 export type LogEffect =
+  /** A quorum of precommits goes only to the signers. */
   | { readonly kind: 'broadcast'; readonly message: Message }
+  /** A large agreement's lock is kept for the members that did not approve its vertex. */
+  | { readonly kind: 'storeLock'; readonly certificate: Certificate }
+  | { readonly kind: 'sendLock'; readonly to: string }
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly vertex: Vertex }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
   /** Sign the ballot, and give the vote back as a message. */
   | { readonly kind: 'vote'; readonly ballot: Ballot }
+
+export const isForSigners = (message: Message): boolean =>
+  message.kind === 'certificate' && message.phase === 'precommit'
 
 export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly wakeAtMs = undefined
@@ -38,8 +51,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #approvals = new Approvals()
   #tally = new Tally()
   #offer: Certificate | undefined
-  #lock: Certificate | undefined
-  /** Offers that lost. Their approvals may be false, so the edge leaves them to the members. */
+  /** The certificate that members answer with a commit: a lock, or in a large agreement the precommits. */
+  #toCommit: Certificate | undefined
+  /** Offers that lost. Their approvals may be false, so the edge leaves them to the members, or offers them last. */
   readonly #lost = new Set<string>()
 
   constructor(ledger: Ledger, offered: OfferRecord | undefined) {
@@ -50,7 +64,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   /** The messages that a peer needs to vote on the current number. */
   get current(): readonly Message[] {
     const proposals = [...this.ledger.open.values()].map((vertex) => ({ kind: 'proposal', vertex }) as const)
-    return [...proposals, this.#offer, this.#lock].filter((message) => message !== undefined)
+    return [...proposals, this.#offer, this.#toCommit].filter((message) => message !== undefined)
   }
 
   receive({ from, message }: LogInput, nowMs: number): readonly LogEffect[] {
@@ -59,61 +73,85 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     else if (!('number' in message) || message.number !== this.ledger.number) return this.#effects
     else if (message.kind === 'status' && this.ledger.epoch.has(from))
       this.#receiveStatus(from, message, nowMs)
-    else if (message.kind === 'vote') this.#count(message)
+    else if (message.kind === 'vote') this.#count(message, nowMs)
     else if (message.kind === 'certificate' && message.phase === 'commit') this.#decide(message)
     return this.#effects
   }
 
   #open(vertex: Vertex, nowMs: number): void {
     if (this.ledger.open.has(vertex.id)) return
-    const replaced = this.ledger.add(vertex, this.#offered?.vertices)
+    const replaced = this.ledger.add(vertex, this.#offered?.ballot.vertex)
     if (!this.ledger.open.has(vertex.id)) return
     if (replaced !== undefined) this.#delete(replaced)
     this.#effects.push(
       { kind: 'storeProposal', vertex },
       { kind: 'broadcast', message: { kind: 'proposal', vertex } },
     )
-    if (this.#offered === undefined) this.#makeOffer(0, nowMs)
+    if (this.#offered === undefined) this.#makeOffer(0, this.#candidate(), nowMs)
   }
 
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
     this.#approvals.set(from, approved)
-    const offered = this.#offered
-    if (offered === undefined) return this.#makeOffer(0, nowMs)
+    if (this.#offered === undefined) return this.#makeOffer(0, this.#candidate(), nowMs)
     // In a large agreement the edge leads all rounds.
-    const isOverdue = round > offered.ballot.round && nowMs - offered.atMs >= LEADER_TIMEOUT_MS
-    if (this.ledger.epoch.isSampled && isOverdue) this.#makeOffer(offered.ballot.round + 1, nowMs)
+    if (!this.ledger.epoch.isLarge) return
+    const { ballot, atMs } = this.#offered
+    if (ballot.round === FINAL_ROUND) {
+      if (round > FINAL_ROUND && this.#toCommit === undefined)
+        this.#effects.push({ kind: 'sendLock', to: from })
+      return
+    }
+    const timeoutMs = Math.min(LEADER_TIMEOUT_MS * (ballot.round + 1), LEADER_TIMEOUT_MAX_MS)
+    const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs
+    if (isOverdue) {
+      this.#lost.delete(ballot.vertex)
+      this.#lost.add(ballot.vertex)
+    }
+    const next = this.#lost.has(ballot.vertex) ? this.#candidate(isOverdue) : undefined
+    if (next !== ballot.vertex) this.#makeOffer(ballot.round + 1, next, nowMs)
   }
 
-  #makeOffer(round: number, atMs: number): void {
-    const candidates = this.#approvals.candidates(this.ledger).filter(({ id }) => !this.#lost.has(id))
-    const vertex = candidates[round % candidates.length]?.id
+  /** Returns the oldest vertex with enough approvals. One that has lost comes after all others. */
+  #candidate(mayHaveLost = this.ledger.epoch.isLarge): string | undefined {
+    const ids = this.#approvals.candidates(this.ledger).map(({ id }) => id)
+    const fresh = ids.find((id) => !this.#lost.has(id))
+    return fresh ?? (mayHaveLost ? [...this.#lost].find((id) => ids.includes(id)) : undefined)
+  }
+
+  #makeOffer(round: number, vertex: string | undefined, atMs: number): void {
     if (vertex === undefined) return
     const ballot = { phase: 'offer', number: this.ledger.number, round, vertex } as const
-    this.#offered = { ballot, atMs, vertices: [...new Set(this.#offered?.vertices).add(vertex)] }
+    this.#offered = { ballot, atMs }
+    this.#tally = new Tally()
     this.#effects.push({ kind: 'storeOffer', record: this.#offered }, { kind: 'vote', ballot })
   }
 
-  #count(vote: Vote): void {
-    const vertex = this.ledger.open.get(vote.vertex)
-    if (vertex === undefined || !this.#offered?.vertices.includes(vertex.id)) return
-    const isOwnOffer = vote.phase === 'offer' && vote.signer === this.ledger.edge
-    if (!isOwnOffer && (vote.phase === 'offer' || vote.round > 0)) return
-    const certificate = (isOwnOffer ? new Tally() : this.#tally).add(vote, vertex, this.ledger.epoch.quorum)
+  #count(vote: Vote, nowMs: number): void {
+    const { open, edge, epoch } = this.ledger
+    const vertex = open.get(vote.vertex)
+    const offered = this.#offered?.ballot
+    if (vertex === undefined || vertex.id !== offered?.vertex) return
+    if (vote.phase === 'offer' ? vote.signer !== edge : vote.round > 0) return
+    if (vote.phase === 'prepare' && offered.round === FINAL_ROUND) return
+    const certificate = this.#tally.add(vote, vertex, epoch)
     if (certificate === undefined) return
     if (certificate.phase === 'commit') return this.#decide(certificate)
-    if (isOwnOffer) this.#offer = certificate
-    else this.#lock = certificate
+    if (certificate.phase === 'prepare' && epoch.isLarge) {
+      this.#effects.push({ kind: 'storeLock', certificate })
+      return this.#makeOffer(FINAL_ROUND, vertex.id, nowMs)
+    }
+    if (certificate.phase === 'offer') this.#offer = certificate
+    else this.#toCommit = certificate
     this.#effects.push({ kind: 'broadcast', message: certificate })
   }
 
   #decide(certificate: Certificate): void {
-    if (!this.ledger.epoch.isSampled) for (const id of this.#offered?.vertices ?? []) this.#lost.add(id)
+    if (this.#offered !== undefined) this.#lost.add(this.#offered.ballot.vertex)
     const closed = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
     for (const vertex of [certificate.vertex, ...closed]) this.#delete(vertex)
     this.#effects.push({ kind: 'broadcast', message: certificate })
-    this.#offered = this.#offer = this.#lock = undefined
+    this.#offered = this.#offer = this.#toCommit = undefined
     this.#approvals = new Approvals()
     this.#tally = new Tally()
   }

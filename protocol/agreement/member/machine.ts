@@ -9,12 +9,11 @@ import {
   GOSSIP_PEERS,
   LEADER_TIMEOUT_MAX_MS,
   LEADER_TIMEOUT_MS,
-  SAMPLING,
 } from '../limits.ts'
 import { type Certificate, EDGE, MEMBERS, type Message, NEVER, type Vertex } from '../types.ts'
-import { Sampling, sample } from './sampling.ts'
+import { ThreePhase } from './three-phase.ts'
 import { TwoPhase } from './two-phase.ts'
-import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
+import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './types.ts'
 
 const NO_EFFECTS: readonly MemberEffect[] = []
 
@@ -28,10 +27,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer votes. */
   #record: VotingRecord | undefined
-  #voting: TwoPhase | Sampling | undefined
+  #voting: Voting | undefined
   #partners: { readonly epoch: Epoch; readonly peers: string[] } | undefined
   /** The edge's newest offer for this number, and for the one before. */
   #edgeOffers: (Certificate | undefined)[] = []
+  #sharedOffer: Certificate | undefined
   #isEdgeAccused = false
   #isConnected = false
   #uploadedFrom = 0
@@ -54,14 +54,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns this peer's answer to a poll about the number. */
-  preference(number: number): string | undefined {
-    if (number < this.ledger.number) return this.decisions[number - 1]?.vertex.id
-    return number === this.ledger.number && this.#voting instanceof Sampling
-      ? this.#voting.preference
-      : undefined
-  }
-
   emit(effect: MemberEffect): void {
     this.#effects.push(effect)
   }
@@ -77,8 +69,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #take(input: MemberInput, nowMs: number): void {
     switch (input.kind) {
-      case 'answers':
-        return this.#voting instanceof Sampling ? this.#voting.answered(input) : undefined
       case 'message':
         return this.#receiveMessage(input.from, input.message, nowMs)
       case 'propose': {
@@ -110,21 +100,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
-    if (message.kind === 'poll') {
-      const preference = this.preference(message.number)
-      // The answer of a tab that does not vote would come before that of the tab that does.
-      return this.#record && this.#send(from, { kind: 'answer', poll: message.poll, preference })
-    }
     if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
     if (message.kind === 'proposal') {
-      if (from === message.vertex.proposer && ledger.epoch.has(from) && !ledger.epoch.isSampled) this.#stall()
+      if (from === message.vertex.proposer && ledger.epoch.has(from) && !ledger.epoch.isLarge) this.#stall()
       return this.#open(message.vertex, nowMs)
     }
-    if (message.kind === 'answer')
-      return this.#take(
-        { kind: 'answers', poll: message.poll, from: [from], preferences: [message.preference] },
-        nowMs,
-      )
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
     if (isOffer && message.votes[0]?.signer === ledger.edge) this.#compareOffer(from, message)
     if (message.number !== ledger.number)
@@ -142,7 +122,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (voting === undefined) return
     const { round, wantedRound, isBusy } = voting
     voting.receive(from, message, nowMs)
-    if (voting instanceof Sampling) return voting.round > round ? this.#expectProgress(nowMs) : undefined
+    if (voting instanceof ThreePhase) return voting.round > round ? this.#expectProgress(nowMs) : undefined
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
       this.#sendStatus(MEMBERS)
@@ -184,7 +164,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #compareOffer(from: string, offer: Certificate): void {
     const known = this.#edgeOffers.find((each) => each?.number === offer.number && each.round === offer.round)
     // In two phases only round 0 is the edge's. An offer for another round must not displace the evidence.
-    const isNewest = this.ledger.epoch.isSampled
+    const isNewest = this.ledger.epoch.isLarge
       ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
       : offer.round === 0
     if (known === undefined && isNewest && offer.number === this.ledger.number) this.#edgeOffers[0] = offer
@@ -208,7 +188,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { ledger } = this
     const [offer] = this.#edgeOffers
     // The edge may have offered the final vertex to others. Then one of them can prove it.
-    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isSampled)
+    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isLarge)
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
@@ -233,9 +213,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#voting = undefined
     if (saved !== undefined && saved.number <= number && epoch.has(this.self)) {
       const record = saved.number === number ? saved : { number, round: 0 }
-      this.#voting = epoch.isSampled
-        ? new Sampling(this, record, this.#partnersIn(epoch))
-        : new TwoPhase(this, record)
+      this.#voting = epoch.isLarge ? new ThreePhase(this, record) : new TwoPhase(this, record)
       if (!wasVoting) for (const vertex of open.values()) this.emit({ kind: 'ask', vertex })
     }
     this.#isStalled = false
@@ -246,7 +224,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
     // Without the edge, a small agreement goes to the links at once.
-    const isFutile = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isSampled
+    const isFutile = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (isFutile ? 0 : withinMs))
   }
 
@@ -256,9 +234,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#timeoutAtMs = nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
     const [offer] = this.#edgeOffers
-    if (offer !== undefined && this.#timeouts === 1)
+    if (offer !== undefined && offer !== this.#sharedOffer)
       for (const peer of this.#somePeers()) this.#send(peer, offer)
-    if (this.ledger.epoch.isSampled) {
+    this.#sharedOffer = offer
+    if (this.ledger.epoch.isLarge) {
       this.#gossip()
       return this.#sendStatus(EDGE)
     }
@@ -287,16 +266,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
-  #partnersIn(epoch: Epoch): string[] {
-    if (this.#partners?.epoch !== epoch) {
+  /** In a large agreement these are always the same, because each new link costs a handshake. */
+  #somePeers(): readonly string[] {
+    const { epoch } = this.ledger
+    if (this.#partners?.epoch !== epoch || !epoch.isLarge) {
       const others = epoch.members.filter((peer) => peer !== this.self)
-      this.#partners = { epoch, peers: sample(others, SAMPLING.partners, this.random) }
+      const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
+      this.#partners = { epoch, peers: Array.from({ length: GOSSIP_PEERS }, draw).flat() }
     }
     return this.#partners.peers
-  }
-
-  #somePeers(): readonly string[] {
-    return sample(this.#partnersIn(this.ledger.epoch), GOSSIP_PEERS, this.random)
   }
 
   #shareProposal(vertex: Vertex): void {

@@ -42,7 +42,7 @@ export class TwoPhase implements Voting {
     if (message.kind === 'status') this.#receiveStatus(from, message, nowMs)
     else if (message.kind === 'vote') this.#count(message)
     else if (message.kind === 'certificate' && message.phase === 'offer') this.#receiveOffer(message, nowMs)
-    else if (message.kind === 'certificate') this.#receiveLock(message, nowMs)
+    else if (message.kind === 'certificate' && message.phase === 'prepare') this.#receiveLock(message, nowMs)
   }
 
   advance(nowMs: number): void {
@@ -127,7 +127,7 @@ export class TwoPhase implements Voting {
     const { tally, vertex } = this.#leading ?? {}
     if (vote.round !== this.round || vote.vertex !== vertex?.id) return
     if (vote.phase === 'offer' && vote.signer !== this.#voter.self) return
-    const message = tally?.add(vote, vertex, this.#voter.ledger.epoch.quorum)
+    const message = tally?.add(vote, vertex, this.#voter.ledger.epoch)
     if (message !== undefined)
       this.#voter.emit({ kind: 'send', to: vote.phase === 'commit' ? EVERYONE : MEMBERS, message })
   }

@@ -8,21 +8,12 @@ import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 export interface VotingRecord {
   readonly number: number
   readonly round: number
-  /** The vertex that it prepared in this round, or accepted by sampling. */
+  /** The vertex that it prepared in this round, or precommitted. */
   readonly voted?: string | undefined
   readonly lock?: Certificate | undefined
 }
 
-/** Answers to one poll. Undefined stands for a partner that is away, or knows no offer. */
-export interface Answers {
-  readonly kind: 'answers'
-  readonly poll: number
-  readonly from: readonly string[]
-  readonly preferences: readonly (string | undefined)[]
-}
-
 export type MemberInput =
-  | Answers
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly vertex: Vertex }
   | { readonly kind: 'approved'; readonly vertex: string }
@@ -33,11 +24,6 @@ export type MemberInput =
 
 export type MemberEffect =
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
-  | {
-      readonly kind: 'poll'
-      readonly to: readonly string[]
-      readonly message: Extract<Message, { kind: 'poll' }>
-    }
   /** Sign the ballot and send the vote. Skip a `commit` if the member is not drawn as a signer. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for that before the next effect. */

@@ -1,13 +1,13 @@
 // The hostile members and the lying edge, as one attacker that sees every vote. It tries for two certificates with one number.
 
-import { quorumOf } from '../../../protocol/agreement/ledger.ts'
-import { SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
+import { Epoch } from '../../../protocol/agreement/ledger.ts'
 import {
   type Ballot,
   type Certificate,
   EDGE,
+  FINAL_ROUND,
   type Message,
-  NO_VERTEX,
+  type Phase,
   type Status,
   type Vertex,
   type Vote,
@@ -33,27 +33,28 @@ interface Attack {
   readonly led: Set<number>
   /** The last round that it has asked each member for. */
   readonly asked: Map<string, number>
-  /** Sampling is pushed to the second vertex only after the targets have signed the first. */
-  readonly isPatient: boolean
   isOver: boolean
 }
 
 export class Attacker implements Adversary {
   /** Numbers for which the signed votes make certificates for two vertices. */
   readonly forks = new Set<number>()
+  /** Numbers with a quorum of precommits for two vertices. Then only a good draw of signers prevents a fork. */
+  readonly twoPrecommitted = new Set<number>()
   readonly #world: World
-  readonly #isSampled: boolean
-  readonly #quorum: number
+  readonly #isLarge: boolean
+  /** Later epochs have the same size. */
+  readonly #epoch: Epoch
   /** The honest votes, by number and then by ballot. */
   readonly #votes: Map<string, Vote[]>[] = []
   readonly #certified: string[] = []
+  readonly #precommitted: string[] = []
   #attack: Attack | undefined
 
   constructor(world: World) {
-    const members = world.peers.length - 1
     this.#world = world
-    this.#isSampled = members > TWO_PHASE_MEMBERS_MAX
-    this.#quorum = quorumOf(Math.min(members, SIGNERS_MAX))
+    this.#epoch = new Epoch(world.founding)
+    this.#isLarge = this.#epoch.isLarge
   }
 
   /** Both vertices have the same key, so only one may become final. */
@@ -64,10 +65,10 @@ export class Attacker implements Adversary {
     vertices: readonly [Vertex, Vertex],
   ): void {
     const world = this.#world
-    const signers = members.filter(
-      (id) => world.byId.get(id)?.machine && world.signersOf(number)?.has(id) !== false,
-    )
-    const targets = new Set(signers.slice(0, this.#quorum - this.#hostileSigners(number).length))
+    const honest = members.filter((id) => world.byId.get(id)?.machine)
+    // A member that refuses must not always spoil a large attack.
+    const spare = this.#isLarge ? world.random.pick([0, 12]) : 0
+    const targets = new Set(honest.slice(0, this.#missing('prepare', number) + spare))
     const attack = {
       number,
       tactic,
@@ -76,12 +77,17 @@ export class Attacker implements Adversary {
       targets,
       led: new Set<number>(),
       asked: new Map(),
-      isPatient: world.random.chance(0.5),
       isOver: false,
     }
     this.#attack = attack
     if (tactic === 'split' || tactic === 'withhold')
-      world.queue.after(300, () => this.#lead(attack, 0, EDGE_KEY))
+      world.queue.after(300, () =>
+        this.#isLarge ? this.#offerFinally(attack) : this.#lead(attack, 0, EDGE_KEY),
+      )
+  }
+
+  get hasMadeFinalOffers(): boolean {
+    return this.#isLarge && this.#attack?.led.has(0) === true
   }
 
   /** From now on the edge is honest, and hostile members sign what gives a certificate. */
@@ -89,6 +95,7 @@ export class Attacker implements Adversary {
     const attack = this.#attack
     if (attack === undefined) return
     attack.isOver = true
+    if (this.hasMadeFinalOffers) this.#offerFinally(attack)
     for (const votes of this.#votes[attack.number]?.values() ?? []) this.#certify(attack, votes, 1)
     for (const peer of this.#world.honest)
       this.#world.give(peer, { kind: 'edge', isConnected: peer.side === 0 })
@@ -101,7 +108,11 @@ export class Attacker implements Adversary {
     const votes = byBallot.get(key) ?? []
     if (phase === 'offer' || votes.some((each) => each.signer === signer)) return
     this.#votes[number] = byBallot.set(key, votes)
-    if (votes.push(vote) + this.#hostileSigners(number).length !== this.#quorum) return
+    if (votes.push(vote) !== this.#missing(phase, number)) return
+    if (phase === 'precommit') {
+      this.#precommitted[number] ??= vertex
+      if (this.#precommitted[number] !== vertex) this.twoPrecommitted.add(number)
+    }
     if (phase === 'commit') {
       this.#certified[number] ??= vertex
       if (this.#certified[number] !== vertex) this.forks.add(number)
@@ -112,7 +123,7 @@ export class Attacker implements Adversary {
       ? [1]
       : phase === 'prepare'
         ? [1, 1, 0.7, 0.3]
-        : this.#isSampled
+        : this.#isLarge
           ? [0]
           : [0, 0, 0.3, 1]
     this.#certify(attack, votes, this.#world.random.pick(shares))
@@ -128,43 +139,31 @@ export class Attacker implements Adversary {
     )
   }
 
-  answer(asker: Peer, number: number): string | undefined {
-    const attack = this.#attack
-    const own = asker.machine?.preference(number)
-    if (attack?.number !== number || attack.isOver) return own
-    if (attack.tactic === 'silent') return undefined
-    const [first, second] = attack.vertices
-    if (attack.tactic === 'split' && attack.targets.has(asker.id)) return first.id
-    if (attack.tactic === 'split')
-      return attack.isPatient && this.#certified[number] === undefined ? undefined : second.id
-    return own === first.id ? second.id : own === second.id ? NO_VERTEX : first.id
-  }
-
   receive(to: Peer, from: string, message: Message): void {
     const [attack, world] = [this.#attack, this.#world]
     if (attack === undefined || (attack.tactic === 'silent' && !attack.isOver)) return
     const { number, vertices } = attack
-    if (message.kind === 'poll') {
-      const preference = this.answer(world.byId.get(from) as Peer, message.number)
-      world.send(to.id, from, { kind: 'answer', poll: message.poll, preference })
-    } else if (message.kind === 'proposal' && from === EDGE)
+    if (message.kind === 'proposal' && from === EDGE)
       world.send(to.id, EDGE, {
         kind: 'status',
         number,
         round: 0,
         approved: [...vertices, message.vertex].map(({ id }) => id),
       })
-    else if (message.kind === 'status' && message.number === number && !this.#isSampled)
+    else if (message.kind === 'status' && message.number === number && !this.#isLarge)
       this.#echo(attack, to, from, message)
-    else if (
-      message.kind === 'certificate' &&
-      message.phase !== 'commit' &&
-      world.signersOf(number)?.has(to.id) !== false
-    ) {
-      if (message.number !== number || !(attack.isOver || world.random.chance(0.7))) return
-      const phase = message.phase === 'offer' && !this.#isSampled ? 'prepare' : 'commit'
-      world.send(to.id, from, voteOf(to.id, { ...message, phase, vertex: message.vertex.id }))
+    else if (message.kind === 'certificate' && message.phase !== 'commit' && message.number === number) {
+      const phase = this.#phaseAfter(message)
+      if (phase === 'commit' && !world.isSigner(to.id, number)) return
+      if (!attack.isOver && !world.random.chance(0.7)) return
+      const round = this.#isLarge ? 0 : message.round
+      world.send(to.id, from, voteOf(to.id, { number, phase, round, vertex: message.vertex.id }))
     }
+  }
+
+  #phaseAfter({ phase, round }: Certificate): Phase {
+    if (phase === 'offer') return round === FINAL_ROUND ? 'precommit' : 'prepare'
+    return this.#isLarge && phase === 'prepare' ? 'precommit' : 'commit'
   }
 
   /** Backs each request for a new leader, so that the rounds reach a hostile one. */
@@ -186,26 +185,34 @@ export class Attacker implements Adversary {
 
   #lead(attack: Attack, round: number, signer: string): void {
     const { number, vertices, targets, members, tactic } = attack
-    const world = this.#world
     attack.led.add(round)
     const certified = vertices.findIndex(({ id }) => id === this.#certified[number])
-    // Sampling tips over near one half. The targets must accept before that, so the attacker tries shares up to there.
-    const hostileShare = world.hostile.length / members.length
-    const tippingShare = (0.5 - hostileShare) / (1 - hostileShare)
-    const secondShare = !this.#isSampled ? 1 : attack.isPatient ? 0 : 1.2 * world.random.unit() * tippingShare
     for (const to of members) {
-      // The other signers begin when sampling has tipped.
-      const isLate = tactic === 'split' && !targets.has(to) && world.signersOf(number)?.has(to) === true
-      const isSecond =
-        isLate ||
-        (certified >= 0
-          ? certified === 0
-          : tactic === 'split' && !targets.has(to) && world.random.chance(secondShare))
-      const vertex = vertices[isSecond ? 1 : 0]
-      const votes = [voteOf(signer, { phase: 'offer', number, round, vertex: vertex.id })]
-      const offer = { kind: 'certificate', phase: 'offer', number, round, vertex, votes } as const
-      world.send(round === 0 ? EDGE : signer, to, offer, isLate ? 8_000 : 0)
+      const isSecond = certified >= 0 ? certified === 0 : tactic === 'split' && !targets.has(to)
+      this.#offer(to, signer, { phase: 'offer', number, round, vertex: vertices[isSecond ? 1 : 0] })
     }
+  }
+
+  /** The edge of a large agreement makes final offers without a lock. Later each target gets the other vertex too. */
+  #offerFinally(attack: Attack, isAgain = false): void {
+    const { number, vertices, targets, members, tactic } = attack
+    attack.led.add(0)
+    for (const to of members) {
+      const isSecond = tactic === 'split' && (isAgain || !targets.has(to))
+      this.#offer(to, EDGE_KEY, {
+        phase: 'offer',
+        number,
+        round: FINAL_ROUND,
+        vertex: vertices[isSecond ? 1 : 0],
+      })
+    }
+    if (tactic === 'split' && !isAgain)
+      this.#world.queue.after(1_000, () => attack.isOver || this.#offerFinally(attack, true))
+  }
+
+  #offer(to: string, signer: string, offer: Omit<Certificate, 'kind' | 'votes'>): void {
+    const votes = [voteOf(signer, { ...offer, vertex: offer.vertex.id })]
+    this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, { kind: 'certificate', ...offer, votes })
   }
 
   /** Adds the hostile votes. Shows the certificate to a share of the peers, some of them late. */
@@ -214,27 +221,39 @@ export class Attacker implements Adversary {
     const ballot = honest[0] as Ballot
     const { phase, number, round } = ballot
     const vertex = vertices.find(({ id }) => id === ballot.vertex)
-    const votes = [...this.#hostileSigners(number).map(({ id }) => voteOf(id, ballot)), ...honest].slice(
-      0,
-      this.#quorum,
-    )
-    if (vertex === undefined || votes.length < this.#quorum) return
+    const missing = this.#missing(phase, number)
+    if (vertex === undefined || honest.length < missing) return
+    const votes = [
+      ...this.#hostileVoters(phase, number).map(({ id }) => voteOf(id, ballot)),
+      ...honest.slice(0, missing),
+    ]
     const certificate: Certificate = { kind: 'certificate', phase, number, round, vertex, votes }
     const from = world.hostile[0]?.id ?? EDGE
-    if (isOver) world.send(from, EDGE, certificate)
+    if (isOver && phase !== 'precommit') world.send(from, EDGE, certificate)
+    if (phase === 'precommit') {
+      // Each vertex goes to just enough signers, from opposite ends of the list.
+      const signers = world.honest.filter(({ id }) => world.isSigner(id, number))
+      const count = isOver ? signers.length : this.#missing('commit', number)
+      for (const { id } of vertex === vertices[0] ? signers.slice(0, count) : signers.slice(-count))
+        world.send(EDGE, id, certificate)
+      return
+    }
     // After two offers, each lock goes only to its own side.
     const isForSide = tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)
     const lateShare = isOver ? 0 : world.random.pick([0, 0, 0.3])
-    for (const id of isOver && this.#isSampled ? [] : peers)
+    for (const id of isOver && this.#isLarge ? [] : peers)
       if (world.random.chance(share))
         world.send(from, id, certificate, world.random.chance(lateShare) ? world.random.below(8_000) : 0)
   }
 
-  #hostileSigners(number: number): readonly Peer[] {
-    const signers = this.#world.signersOf(number)
-    return signers === undefined
-      ? this.#world.hostile
-      : this.#world.hostile.filter(({ id }) => signers.has(id))
+  #hostileVoters(phase: Phase, number: number): readonly Peer[] {
+    const world = this.#world
+    return phase === 'commit' ? world.hostile.filter(({ id }) => world.isSigner(id, number)) : world.hostile
+  }
+
+  /** Returns how many honest votes a certificate needs besides the hostile ones. */
+  #missing(phase: Phase, number: number): number {
+    return this.#epoch.signaturesFor(phase) - this.#hostileVoters(phase, number).length
   }
 }

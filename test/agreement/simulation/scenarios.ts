@@ -7,7 +7,7 @@ import { Random } from '../../sim/random.ts'
 import { Attacker, TACTICS, type Tactic } from './attacker.ts'
 import { type Peer, World, type WorldOptions } from './world.ts'
 
-export interface Setup extends Omit<WorldOptions, 'isExact'> {
+export interface Setup extends WorldOptions {
   readonly decisions: number
   readonly seed: number | string
   readonly tactics?: readonly Tactic[]
@@ -26,10 +26,11 @@ const newCounts = () => ({
   decided: 0,
   /** Numbers with certificates for two vertices, whether or not a peer saw both. */
   forks: 0,
-  /** Numbers for which two vertices were accepted by sampling: the forks of plain Snowflake+. */
-  twoAccepted: 0,
+  twoPrecommitted: 0,
   /** Numbers that stayed open for five minutes after the attack had ended. */
   undecided: 0,
+  /** The same, after the edge of a large agreement made final offers without a lock. Nothing can mend that. */
+  haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,
   partitions: 0,
@@ -49,24 +50,25 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
   const times: number[] = []
   for (
     let run = 0;
-    counts.decided + counts.forks < setup.decisions && counts.undecided < setup.decisions;
+    counts.decided + counts.forks < setup.decisions &&
+    counts.undecided + counts.haltedByEdge < setup.decisions;
     run++
   ) {
-    const world = new World({ ...setup, isExact: false }, new Random(`${setup.seed}/${run}`))
+    const world = new World(setup, new Random(`${setup.seed}/${run}`))
     const attacker = new Attacker(world)
     world.adversary = attacker
-    const accepted = watch(world, counts)
+    watch(world, counts)
     if (setup.hasFaults !== false) world.approves = () => world.random.chance(0.98)
     while (world.decisions.length < HISTORY && counts.decided < setup.decisions) {
       const beganAtMs = world.queue.nowMs
       const isDecided = decideOne(world, attacker, setup, counts)
       if (attacker.forks.size > 0) break
-      counts[isDecided ? 'decided' : 'undecided']++
+      counts[isDecided ? 'decided' : attacker.hasMadeFinalOffers ? 'haltedByEdge' : 'undecided']++
       if (!isDecided) break
       times.push(world.queue.nowMs - beganAtMs)
     }
     counts.forks += attacker.forks.size
-    counts.twoAccepted += accepted.filter((vertices) => vertices.size > 1).length
+    counts.twoPrecommitted += attacker.twoPrecommitted.size
     counts.ledByMembers += world.decisions.filter(({ round }) => round > 0).length
     counts.epochs += world.decisions.filter(({ vertex }) => vertex.key === 'members').length
     setup.ended?.(world)
@@ -74,18 +76,13 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
   return { ...counts, ...percentiles(times) }
 }
 
-/** Returns the vertices that sampling accepted, by number. */
-function watch(world: World, counts: Counts): Set<string | undefined>[] {
-  const accepted: Set<string | undefined>[] = []
+function watch(world: World, counts: Counts): void {
   let isAccused = false
-  world.observe = ({ machine }, effect) => {
-    if (effect.kind === 'save' && machine?.ledger.epoch.isSampled)
-      accepted[effect.record.number] = (accepted[effect.record.number] ?? new Set()).add(effect.record.voted)
+  world.observe = (_, effect) => {
     if (effect.kind !== 'accuse' || isAccused) return
     isAccused = true
     counts.edgeAccused++
   }
-  return accepted
 }
 
 const machineOf = ({ machine }: Peer) => machine as MemberMachine
@@ -109,14 +106,14 @@ function propose(
 
 function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Counts): boolean {
   const { random, queue } = world
-  const isSampled = setup.members > TWO_PHASE_MEMBERS_MAX
+  const isLarge = setup.members > TWO_PHASE_MEMBERS_MAX
   // Most peers learn the last decision before the next proposal.
   queue.runUntil(() => false, random.pick([50, 300, 300]))
   const number = world.decisions.length + 1
   const listed = world.decisions.findLast(({ vertex }) => vertex.key === 'members')?.vertex.value
   const members = (listed ?? (world.founding.value as string[]).slice(1)) as string[]
   const hasFaults = setup.hasFaults !== false
-  const key = hasFaults && !isSampled && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
+  const key = hasFaults && !isLarge && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
   const makeValue = () => (key === 'members' ? swapOne(world, members) : random.below(1_000))
   const own = () => {
     const vertex = world.vertex(world.hostile[0]?.id ?? (members[0] as string), number - 1, key, makeValue())
@@ -128,8 +125,8 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   attacker.begin(number, random.pick(setup.tactics ?? TACTICS), members, [first, second])
   const attackMs =
     setup.attackMs ??
-    (isSampled ? random.pick([500, 500, 1_000, 1_000, 1_500, 5_000]) : random.pick([2_000, 8_000, 40_000]))
-  if (hasFaults) addFaults(world, counts, isSampled ? attackMs : 8_000)
+    (isLarge ? random.pick([500, 500, 1_000, 1_000, 1_500, 5_000]) : random.pick([2_000, 8_000, 40_000]))
+  if (hasFaults) addFaults(world, counts, isLarge ? attackMs : 8_000)
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
   if (queue.runUntil(isOver, attackMs)) return true
   attacker.relent()
@@ -137,6 +134,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   for (let waits = 0; waits < 15; waits++) {
     if (queue.runUntil(isOver, 20_000)) return true
     propose(world, key, makeValue)
+    if (attacker.hasMadeFinalOffers) attacker.relent()
   }
   return false
 }
@@ -169,11 +167,11 @@ function addFaults(world: World, counts: Counts, withinMs: number): void {
   })
 }
 
-/** Measures from `propose` until the proposer has the certificate. Each message is an event. */
+/** Measures from `propose` until the proposer has the certificate. */
 export function inPeace({ members, decisions, seed }: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
   const times: number[] = []
   for (let run = 0; times.length < decisions; run++) {
-    const world = new World({ members, hostile: 0, isExact: true }, new Random(`${seed}/${run}`))
+    const world = new World({ members, hostile: 0 }, new Random(`${seed}/${run}`))
     for (let number = 1; number <= HISTORY && times.length < decisions; number++) {
       world.queue.runUntil(() => false, 1_000)
       const beganAtMs = world.queue.nowMs

@@ -5,9 +5,8 @@
 
 import { Epoch, Ledger } from '../../../protocol/agreement/ledger.ts'
 import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
-import { LogMachine } from '../../../protocol/agreement/log/machine.ts'
+import { isForSigners, LogMachine } from '../../../protocol/agreement/log/machine.ts'
 import { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
-import { sample } from '../../../protocol/agreement/member/sampling.ts'
 import type { MemberEffect, MemberInput, VotingRecord } from '../../../protocol/agreement/member/types.ts'
 import {
   type Ballot,
@@ -36,9 +35,6 @@ export interface Peer {
   machine: MemberMachine | undefined
   record: VotingRecord
   wakeAtMs: number
-  /** Copies of the machine's, which polls read faster. */
-  number: number
-  preference: string | undefined
   /** In a partition, the edge is on side 0. */
   side: number
 }
@@ -48,8 +44,6 @@ export interface Adversary {
   receive(to: Peer, from: string, message: Message): void
   /** Returns true if the edge keeps this message from its machine. */
   intercepts(from: string, message: Message): boolean
-  /** Returns a hostile member's answer to a poll. */
-  answer(asker: Peer, number: number): string | undefined
   /** Sees each vote of an honest member. */
   signed(vote: Vote): void
 }
@@ -59,25 +53,12 @@ export interface WorldOptions {
   readonly hostile: number
   /** Hostile members in each draw of signers. Default: as chance has it. */
   readonly hostileSigners?: number | undefined
-  /** False: a poll and its answers are one event. That is ten times as fast, and its times are rough. */
-  readonly isExact: boolean
 }
 
 /** Equal property names share their memory, so comparing them is fast. */
 const interned = (text: string) => Object.keys({ [text]: 0 })[0] as string
 
-/** The machines draw twenty numbers for each poll. Xorshift is good enough for that, and stays in 32 bits. */
-function xorshift(seed: number): () => number {
-  const state = Int32Array.of(seed | 1)
-  return () => {
-    let bits = state[0] as number
-    bits ^= bits << 13
-    bits ^= bits >>> 17
-    bits ^= bits << 5
-    state[0] = bits
-    return (bits >>> 8) / 2 ** 24
-  }
-}
+const idsOf = (peers: readonly Peer[]) => peers.map(({ id }) => id)
 
 export class World {
   readonly queue = new EventQueue()
@@ -99,7 +80,7 @@ export class World {
   readonly #draws = new Map<number, ReadonlySet<string>>()
   /** Shared by all peers, to save memory. */
   readonly #firstEpoch: Epoch
-  readonly #unit: () => number
+  #lock: Certificate | undefined
   #vertices = 0
 
   constructor(options: WorldOptions, random: Random) {
@@ -115,21 +96,14 @@ export class World {
         record: { number: 0, round: 0 },
         wakeAtMs: NEVER,
         side: 0,
-        number: 0,
-        preference: undefined,
       }
     })
     this.byId = new Map(this.peers.map((peer) => [peer.id, peer]))
     this.hostile = this.peers.slice(0, options.hostile)
     this.honest = this.peers.slice(options.hostile)
-    const members = sample(
-      this.peers.slice(0, -1).map(({ id }) => id),
-      options.members,
-      () => random.unit(),
-    )
+    const members = random.sample(idsOf(this.peers.slice(0, -1)), options.members)
     this.founding = this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members])
     this.#firstEpoch = new Epoch(this.founding)
-    this.#unit = xorshift(random.u32())
     this.#log = new LogMachine(new Ledger(this.founding), undefined)
     for (const peer of this.honest) this.reload(peer)
   }
@@ -142,10 +116,8 @@ export class World {
   /** The peer keeps only what it has saved. */
   reload(peer: Peer): void {
     const saved = peer.machine?.decisions ?? []
-    peer.machine = new MemberMachine(
-      peer.id,
-      new Ledger(this.founding, new Map(), 1, this.#firstEpoch),
-      this.#unit,
+    peer.machine = new MemberMachine(peer.id, new Ledger(this.founding, new Map(), 1, this.#firstEpoch), () =>
+      this.random.unit(),
     )
     for (const message of saved) this.give(peer, { kind: 'message', from: EDGE, message })
     this.give(peer, { kind: 'restore', record: peer.record })
@@ -158,16 +130,10 @@ export class World {
     if (changes) this.give(peer, { kind: 'edge', isConnected: side === 0 })
   }
 
-  /** Returns undefined if all members sign. */
-  signersOf(number: number): ReadonlySet<string> | undefined {
+  isSigner(peer: string, number: number): boolean {
     const { members, hostileSigners } = this.#options
-    if (members <= SIGNERS_MAX) return undefined
-    const draw = (peers: readonly Peer[], count: number) =>
-      sample(
-        peers.map(({ id }) => id),
-        count,
-        () => this.random.unit(),
-      )
+    if (members <= SIGNERS_MAX) return true
+    const draw = (peers: readonly Peer[], count: number) => this.random.sample(idsOf(peers), count)
     const signers =
       this.#draws.get(number) ??
       new Set(
@@ -179,15 +145,13 @@ export class World {
             ],
       )
     this.#draws.set(number, signers)
-    return signers
+    return signers.has(peer)
   }
 
   give(peer: Peer, input: MemberInput): void {
     const { machine } = peer
     if (machine === undefined) return
     for (const effect of machine.receive(input, this.queue.nowMs)) this.#perform(peer, machine, effect)
-    peer.number = machine.ledger.number
-    peer.preference = machine.preference(peer.number)
     const atMs = machine.wakeAtMs ?? NEVER
     if (atMs >= peer.wakeAtMs) return
     peer.wakeAtMs = atMs
@@ -212,13 +176,15 @@ export class World {
   }
 
   #perform(peer: Peer, machine: MemberMachine, effect: MemberEffect): void {
-    if (effect.kind === 'poll') return this.#poll(peer, effect.to, effect.message)
     if (effect.kind === 'send') return this.#sendAll(peer, machine, effect.to, effect.message)
     if (effect.kind === 'save') peer.record = effect.record
     else if (effect.kind === 'decided') this.decisions[effect.certificate.number - 1] ??= effect.certificate
     else if (effect.kind === 'ask' && this.approves(peer, effect.vertex))
       this.queue.after(1, () => this.give(peer, { kind: 'approved', vertex: effect.vertex.id }))
-    else if (effect.kind === 'vote' && this.signersOf(effect.ballot.number)?.has(peer.id) !== false) {
+    else if (
+      effect.kind === 'vote' &&
+      (effect.ballot.phase !== 'commit' || this.isSigner(peer.id, effect.ballot.number))
+    ) {
       const vote = voteOf(peer.id, effect.ballot)
       this.adversary?.signed(vote)
       this.send(peer.id, effect.to, vote)
@@ -232,24 +198,8 @@ export class World {
     else this.send(peer.id, to, message)
   }
 
-  #poll(asker: Peer, partners: readonly string[], message: Extract<Message, { kind: 'poll' }>): void {
-    if (this.#options.isExact) {
-      for (const id of partners) this.send(asker.id, id, message)
-      return
-    }
-    const { machine } = asker
-    const { number, poll } = message
-    this.queue.after(2 * asker.latencyMs + 80 + this.random.below(80), () => {
-      if (machine === undefined || machine !== asker.machine) return
-      const lie = this.adversary?.answer(asker, number)
-      const preferences = partners.map((id) => {
-        const partner = this.byId.get(id) as Peer
-        if (partner.machine === undefined) return lie
-        if (partner.side !== asker.side) return undefined
-        return partner.number === number ? partner.preference : partner.machine.preference(number)
-      })
-      this.give(asker, { kind: 'answers', poll, from: partners, preferences })
-    })
+  #isFor(peer: string, message: Message): boolean {
+    return !isForSigners(message) || this.isSigner(peer, this.#log.ledger.number)
   }
 
   #receiveAtEdge(from: string, message: Message): void {
@@ -257,7 +207,10 @@ export class World {
     if (message.kind === 'sync') {
       const { ledger, current } = this.#log
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
-      const rest = message.number + decisions.length === ledger.number ? current : []
+      const rest =
+        message.number + decisions.length === ledger.number
+          ? current.filter((each) => this.#isFor(from, each))
+          : []
       for (const each of [
         ...decisions,
         ...rest,
@@ -267,7 +220,11 @@ export class World {
       return
     }
     for (const effect of this.#log.receive({ kind: 'message', from, message }, this.queue.nowMs)) {
-      if (effect.kind === 'broadcast') for (const { id } of this.peers) this.send(EDGE, id, effect.message)
+      if (effect.kind === 'broadcast') {
+        for (const { id } of this.peers)
+          if (this.#isFor(id, effect.message)) this.send(EDGE, id, effect.message)
+      } else if (effect.kind === 'storeLock') this.#lock = effect.certificate
+      else if (effect.kind === 'sendLock') this.send(EDGE, effect.to, this.#lock as Certificate)
       else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
       else if (effect.kind === 'vote') this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
     }

@@ -1,0 +1,83 @@
+// Voting among more than 64 members. Their certificates are too large to show to everyone, so the edge leads alone.
+//
+// 1. A member prepares each offered vertex that it approves. A quorum of these is a lock, and the edge then makes its final offer.
+// 2. A member precommits the final offer if it approves it or has seen its lock. It does so once for each number, and saves that first.
+// 3. The drawn signers get the quorum of precommits, check it, and commit. Their certificate is short enough for everyone.
+//
+// Two quorums share an honest member. So only one vertex gets a quorum of precommits, and honest signers commit no other.
+
+import { type Certificate, EDGE, FINAL_ROUND, type Message, NEVER, type Phase } from '../types.ts'
+import type { Voter, Voting, VotingRecord } from './types.ts'
+
+export class ThreePhase implements Voting {
+  readonly wakeAtMs = NEVER
+  round = -1
+  wantedRound = 0
+  readonly #voter: Voter
+  readonly #number: number
+  /** Each of these is the id of a vertex. */
+  #offered: string | undefined
+  #prepared: string | undefined
+  #locked: string | undefined
+  #precommitted: string | undefined
+  #committed: string | undefined
+
+  constructor(voter: Voter, { number, voted }: VotingRecord) {
+    this.#voter = voter
+    this.#number = number
+    this.#precommitted = voted
+  }
+
+  get isBusy(): boolean {
+    return this.#offered !== undefined
+  }
+
+  receive(_from: string, message: Message): void {
+    if (message.kind !== 'certificate') return
+    if (message.phase === 'offer') this.#receiveOffer(message)
+    else if (message.phase === 'prepare') this.#locked = message.vertex.id
+    else if (message.phase === 'precommit' && this.#committed === undefined) {
+      this.#committed = message.vertex.id
+      this.#vote('commit', this.#committed)
+    }
+  }
+
+  advance(): void {
+    const vertex = this.#offered
+    if (vertex === undefined || this.#precommitted !== undefined) return
+    const isApproved = this.#voter.approved.has(vertex)
+    if (this.round !== FINAL_ROUND) {
+      if (!isApproved || this.#prepared === vertex) return
+      this.#prepared = vertex
+      this.#vote('prepare', vertex)
+    } else if (isApproved || this.#locked === vertex) {
+      this.#precommitted = vertex
+      this.wantedRound = 0
+      this.#voter.emit({ kind: 'save', record: { number: this.#number, round: 0, voted: vertex } })
+      this.#vote('precommit', vertex)
+    }
+  }
+
+  /** The edge answers a request for a later round with another offer. After its final offer it answers with the lock. */
+  timeOut(): void {
+    if (this.#precommitted === undefined) this.wantedRound = this.round + 1
+  }
+
+  repeat(): void {
+    if (this.#precommitted === undefined) this.#vote('prepare', this.#prepared)
+    this.#vote('precommit', this.#precommitted)
+    this.#vote('commit', this.#committed)
+  }
+
+  #receiveOffer({ round, vertex, votes }: Certificate): void {
+    if (votes[0]?.signer !== this.#voter.ledger.edge || round <= this.round || round > FINAL_ROUND) return
+    this.round = round
+    this.#offered = vertex.id
+    this.#prepared = undefined
+  }
+
+  #vote(phase: Phase, vertex: string | undefined): void {
+    if (vertex !== undefined)
+      this.#voter.emit({ kind: 'vote', to: EDGE, ballot: { phase, number: this.#number, round: 0, vertex } })
+  }
+}
