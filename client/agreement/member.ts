@@ -2,7 +2,7 @@
 
 import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
-import { Ledger } from '../../protocol/agreement/ledger.ts'
+import { type Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX, UNCHECKED_FRAMES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type { MemberEffect, MemberInput, VotingRecord } from '../../protocol/agreement/member/types.ts'
@@ -36,6 +36,8 @@ export interface MemberOwner {
 
 export class Member {
   readonly machine: MemberMachine
+  /** The members whose commits count for the current number. */
+  signers: Pick<Epoch, 'has'>
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #storage: Storage
@@ -52,7 +54,8 @@ export class Member {
     this.#owner = owner
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
-    this.#inTurn(() => this.#loadDecisions())
+    this.signers = this.machine.ledger.epoch
+    this.#inTurn(() => this.#drawSigners().then(() => this.#loadDecisions()))
     // Tabs of one identity share their key. Only the tab with the lock votes.
     this.#storage.lock('voting').then((unlock) => {
       if (this.#isClosed) return unlock()
@@ -122,7 +125,9 @@ export class Member {
       case 'save':
         return this.#saveRecord(effect.record)
       case 'decided':
-        return this.#saveDecision(effect.certificate).then(() => this.#owner.report(effect))
+        return Promise.all([this.#saveDecision(effect.certificate), this.#drawSigners()]).then(() =>
+          this.#owner.report(effect),
+        )
       default:
         return this.#owner.report(effect)
     }
@@ -138,10 +143,15 @@ export class Member {
     if (isFor(self)) this.give({ kind: 'message', from: self, message })
   }
 
+  async #drawSigners(): Promise<void> {
+    const { epoch, number } = this.machine.ledger
+    this.signers = await signersOf(this.#host.suite.hash, epoch, number)
+  }
+
   async #vote(to: string, ballot: Ballot): Promise<void> {
-    const { self, suite } = this.#host
+    const { self } = this.#host
     const { founding, epoch } = this.machine.ledger
-    if (ballot.phase === 'commit' && !(await signersOf(suite.hash, epoch, ballot.number)).has(self.id)) return
+    if (ballot.phase === 'commit' && !this.signers.has(self.id)) return
     const signature = await signBallot(self.key, founding.id, epoch, ballot)
     this.#send(to, { kind: 'vote', ...ballot, signer: self.id, signature })
   }

@@ -80,14 +80,16 @@ export class OpenAgreement {
   }
 
   updateState(): void {
-    const { ledger, self } = this.#parts?.member.machine ?? {}
-    if (ledger === undefined || this.#state === 'closed') return
-    const { epoch } = ledger
+    const member = this.#parts?.member
+    if (member === undefined || this.#state === 'closed') return
+    const { epoch } = member.machine.ledger
     const reached = this.#place
       .tabs()
       .filter((tab) => this.#isConnected || this.#host.links.of(tab)?.isReachable)
-    const present = new Set([self, ...reached.map(({ id }) => id)])
-    const hasQuorum = epoch.members.filter((peer) => present.has(peer)).length >= epoch.quorum
+    const present = [...new Set([this.#host.self.id, ...reached.map(({ id }) => id)])]
+    const hasQuorum =
+      present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
+      present.filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
     this.#become(hasQuorum && (this.#isConnected || !epoch.isLarge) ? 'ready' : 'halted')
   }
 
@@ -199,6 +201,7 @@ export class OpenAgreement {
       case 'head':
         if (report.isFull && !this.#isFull) this.#listeners.emit('problem', fullError(), [])
         this.#isFull = report.isFull
+        this.updateState()
         return report.number <= ledger.number
           ? this.#opening.resolve(this.#api(member, proposals))
           : undefined

@@ -28,6 +28,8 @@ export const LOCK_WAIT_MS = 500
 export const CATCH_UP_DECISIONS = 4
 /** Members asked whether they know a later decision, or another offer of the edge. */
 export const GOSSIP_PEERS = 3
+/** Members of a large agreement leave the edge this much time before they use their links. Earlier help would swamp members that are only slow. */
+export const LARGE_GOSSIP_DELAY_MS = 60_000
 
 /** A peer's frame holds the certificate of any decision. The edge closes the socket for a larger one, and a client drops it. */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB

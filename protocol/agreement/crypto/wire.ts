@@ -127,7 +127,8 @@ export async function readCertificate(hash: Hash, reader: Reader): Promise<Certi
   const vertex = await readVertex(hash, reader)
   const first = reader.u8()
   const length = first < 255 ? first : first + reader.u8()
-  const votes = await Promise.all(Array.from({ length }, () => readSigned(hash, reader)))
+  const votes: Signed[] = []
+  while (votes.length < length) votes.push(await readSigned(hash, reader))
   expect(isSorted(votes.map(({ signer }) => signer)))
   return { kind: 'certificate', ...header, vertex, votes }
 }

@@ -7,6 +7,7 @@ import {
   CATCH_UP_DECISIONS,
   EDGE_GRACE_MS,
   GOSSIP_PEERS,
+  LARGE_GOSSIP_DELAY_MS,
   LEADER_TIMEOUT_MAX_MS,
   LEADER_TIMEOUT_MS,
 } from '../limits.ts'
@@ -37,6 +38,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #uploadedFrom = 0
   /** When each peer was last helped to catch up. */
   readonly #helpedAtMs = new Map<string, number>()
+  /** When each decision may go to peers that lack it. */
+  readonly #helpFromMs: number[] = []
   /** True after the first timeout for this number. Then members tell each other their status. */
   #isStalled = false
   #timeouts = 0
@@ -146,7 +149,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     for (const vertex of this.#ownProposals()) this.#send(EDGE, { kind: 'proposal', vertex })
     if (this.approved.size > 0) this.#sendStatus(EDGE)
     this.#voting?.repeat()
-    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
+    this.#planGossip(nowMs)
   }
 
   /** A peer is at another number. If it is ahead, our status makes it help us. */
@@ -158,7 +161,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     for (const [other, atMs] of this.#helpedAtMs) if (nowMs - atMs >= 1_000) this.#helpedAtMs.delete(other)
     this.#helpedAtMs.set(name, nowMs)
     if (number > this.ledger.number) this.#sendStatus(peer)
-    else this.#sendDecisions(peer, number)
+    else if (nowMs >= (this.#helpFromMs[number - 1] ?? 0)) this.#sendDecisions(peer, number)
   }
 
   #compareOffer(from: string, offer: Certificate): void {
@@ -192,6 +195,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
+    this.#helpFromMs.push(nowMs + (ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : 0))
     this.#edgeOffers = [undefined, offer]
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -202,7 +206,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#begin(nowMs)
     if (from !== EDGE) this.#sync()
     else if (this.approved.size > 0) this.#sendStatus(EDGE)
-    this.#gossipAtMs = nowMs + LEADER_TIMEOUT_MS
+    this.#gossipAtMs = NEVER
+    this.#planGossip(nowMs)
   }
 
   /** Begins to vote on the current number, unless this peer has voted on a later one. */
@@ -233,14 +238,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (!this.#hasWork()) return
     this.#timeoutAtMs = nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
-    const [offer] = this.#edgeOffers
-    if (offer !== undefined && offer !== this.#sharedOffer)
-      for (const peer of this.#somePeers()) this.#send(peer, offer)
-    this.#sharedOffer = offer
     if (this.ledger.epoch.isLarge) {
-      this.#gossip()
+      this.#planGossip(nowMs)
       return this.#sendStatus(EDGE)
     }
+    this.#shareOffer()
     this.#isStalled = true
     for (const vertex of this.#ownProposals()) this.#shareProposal(vertex)
     this.#sendStatus(MEMBERS)
@@ -256,6 +258,20 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #gossip(): void {
     this.#gossipAtMs = NEVER
     for (const peer of this.#somePeers()) this.#sendStatus(peer)
+    if (this.#timeouts > 0) this.#shareOffer()
+  }
+
+  #planGossip(nowMs: number): void {
+    const delayMs = this.ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : LEADER_TIMEOUT_MS
+    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + delayMs)
+  }
+
+  /** Shows some members the edge's offer, in case they got another one. */
+  #shareOffer(): void {
+    const [offer] = this.#edgeOffers
+    if (offer === undefined || offer === this.#sharedOffer) return
+    this.#sharedOffer = offer
+    for (const peer of this.#somePeers()) this.#send(peer, offer)
   }
 
   #hasWork(): boolean {
