@@ -10,7 +10,7 @@ export function proposalOf(vertex: Vertex): Proposal {
   return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
 }
 
-/** `all` has the certificates from number 1 on. */
+/** `all` has the certificates in the order of their numbers. */
 export function decisionOf(
   founding: Vertex,
   all: readonly Certificate[],
@@ -18,7 +18,7 @@ export function decisionOf(
 ): Decision {
   const { number, vertex } = certificate
   const proofSince = (id: string) => {
-    const changes = all.slice(0, number - 1).filter((each) => each.vertex.key === 'members')
+    const changes = all.filter((each) => each.number < number && each.vertex.key === 'members')
     const at = changes.findIndex((each) => each.vertex.id === id)
     if (at < 0 && id !== founding.id)
       throw new RangeError(

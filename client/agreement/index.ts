@@ -6,6 +6,7 @@ import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { lateError } from '../../protocol/core/late-errors.ts'
+import { configure } from '../connections/index.ts'
 import type { Room, Waypost } from '../core/api/types.ts'
 import { openSuite } from '../core/crypto-suite.ts'
 import { excludeFromRoom } from '../core/features/excluded-members.ts'
@@ -59,7 +60,9 @@ export async function openAgreement<Value = unknown>(
   if (open.has(name))
     throw new RangeError(`openAgreement: the agreement of '${name}' is open already; close it first`)
   const place =
-    room === undefined ? networkPlace(host) : roomPlace(room, (error) => void agreement.close(error))
+    room === undefined
+      ? networkPlace(of as Waypost, host)
+      : roomPlace(room, (error) => void agreement.close(error))
   // A large room has no link to most members, so no link changes when they come or go.
   const stops = (['join', 'leave'] as const).map((event) => room?.on(event, () => agreement.updateState()))
   const release = () => {
@@ -105,14 +108,28 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
   return {
     name: room.name,
     tabs: () => access.tabs,
-    exclude: (isBanned) => excludeFromRoom(room, isBanned),
+    enforce({ key }, ledger) {
+      if (key.startsWith('ban/'))
+        excludeFromRoom(
+          room,
+          ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
+        )
+    },
     release: room.on('state', (state, error) => state === 'closed' && closed(error)),
   }
 }
 
-function networkPlace(host: FeatureHost): Omit<Place, 'tag'> {
+function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
   const room = host.joinRoom(NETWORK_ROOM)
-  return { name: NETWORK_ROOM, tabs: () => room.members, exclude() {}, release: () => void room.leave() }
+  return {
+    name: NETWORK_ROOM,
+    tabs: () => room.members,
+    enforce({ key, value }) {
+      // Other clients may have proposed an invalid list. Then the last valid one stays.
+      if (key === 'supernodes') configure(waypost, { supernodes: value as string[] }).catch(() => {})
+    },
+    release: () => void room.leave(),
+  }
 }
 
 function agreementsOf(host: FeatureHost): Map<string, OpenAgreement> {

@@ -166,6 +166,8 @@ export class Member {
     const after = `decisions/${this.machine.ledger.number - 1}`
     for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
+      // Another tab may have stored a later checkpoint. Its certificates do not follow these members.
+      if (message.votes.length !== this.machine.ledger.epoch.signaturesFor('commit')) return
       this.#loaded = message.number
       await this.#give({ kind: 'message', from: EDGE, message })
     }

@@ -2,6 +2,7 @@
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeVertex, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
+import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -26,8 +27,8 @@ export interface Place {
   /** Derived from the room's password. Empty without one. */
   readonly tag: string
   tabs(): readonly Tab[]
-  /** Hides tabs from the application's room. */
-  exclude(isBanned: (tab: Tab) => boolean): void
+  /** Acts on a new decision: a room hides banned peers, and a network takes its supernodes. */
+  enforce(decision: Decision, ledger: Ledger): void
   /** The agreement has closed. */
   release(): void
 }
@@ -215,10 +216,7 @@ export class OpenAgreement {
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
         this.#newest.set(decision.key, decision)
-        if (decision.key.startsWith('ban/'))
-          this.#place.exclude(
-            ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
-          )
+        this.#place.enforce(decision, ledger)
         this.updateState()
         proposals.decided(decision)
         this.#listeners.emit('decision', decision)

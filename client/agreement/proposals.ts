@@ -12,7 +12,7 @@ import {
 } from '../../protocol/agreement/limits.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
-import { checkPeerId } from '../../protocol/core/peer-id.ts'
+import { checkPeerId, isPeerId } from '../../protocol/core/peer-id.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Limits } from '../core/api/types.ts'
@@ -42,6 +42,8 @@ export function checkProposal(key: string, value: unknown): void {
     throw new RangeError(`propose: the key must be text of 1 to ${KEY_BYTES_MAX} bytes`)
   if (key === 'members' || key === 'founding')
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
+  if (key === 'supernodes' && !(Array.isArray(value) && value.every(isPeerId)))
+    throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
   if (length > VALUE_BYTES_MAX)

@@ -40,6 +40,7 @@ export class Connections {
       held: host.links.all.filter(({ tab }) => this.pool.isHeld(keyOf(tab))).length,
       circuits: this.circuits.size,
       isLive: this.traffic.isLive,
+      supernodes: this.settings.supernodes,
       overlays: [...this.overlays.values()].map(({ status }) => status),
     }))
   }

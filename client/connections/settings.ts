@@ -1,6 +1,7 @@
 // Checks the settings that an application gives to `configure()`.
 
 import { CHOICES, type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { isPeerId } from '../../protocol/core/peer-id.ts'
 import { SHARES } from '../../protocol/core/shares.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 
@@ -31,6 +32,7 @@ export function changedSettings(
   const changed = { ...settings, ...changes, shares: { ...settings.shares, ...changes?.shares } }
   for (const [name, value] of Object.entries(changed)) {
     if (name in CHOICES) checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
+    else if (name === 'supernodes') checkSupernodes(value)
     else if (name !== 'shares') checkNumber(name, value)
   }
   for (const share of SHARES)
@@ -38,6 +40,11 @@ export function changedSettings(
       checkNumber(`shares.${share}.${name}`, changed.shares[share]?.[name])
   for (const order of ORDERS) checkOrder(changed, order)
   return changed
+}
+
+function checkSupernodes(value: unknown): void {
+  if (!Array.isArray(value) || !value.every(isPeerId))
+    throw new TypeError('configure: supernodes must be an array of peer ids')
 }
 
 function checkNumber(name: string, value: unknown): void {

@@ -90,5 +90,7 @@ export interface ConnectionsStatus {
   readonly circuits: number
   /** True if the client has a call, a game or a live stream, to which bulk streams yield. */
   readonly isLive: boolean
+  /** The peers that `configure()` or the network's agreement has named as supernodes. */
+  readonly supernodes: readonly string[]
   readonly overlays: readonly OverlayStatus[]
 }

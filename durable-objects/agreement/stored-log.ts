@@ -11,7 +11,7 @@ import {
 } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeBatch, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
-import { SYNC_BYTES } from '../../protocol/agreement/limits.ts'
+import { CHECKPOINT_PAGE, SYNC_BYTES } from '../../protocol/agreement/limits.ts'
 import {
   isForSigners,
   type LogEffect,
@@ -44,6 +44,14 @@ interface Head {
   readonly number: number
   readonly bytes: number
 }
+
+/** A network has one of these rows for each key. `signed` is the decision as the edge certifies it, once a newcomer has asked. */
+interface Newest {
+  readonly number: number
+  readonly signed?: Uint8Array
+}
+
+const newestRow = (number: number) => `newest/${`${number}`.padStart(10, '0')}`
 
 export class StoredLog {
   /** The id of the edge's key for this agreement. */
@@ -103,14 +111,42 @@ export class StoredLog {
     const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, key: 'members', value }
     const vertex = await signVertex(suite.hash, this.#key, draft)
     if (number > 1) return this.#give(this.edge, { kind: 'proposal', vertex })
-    const vote = await this.#sign({ phase: 'commit', number, round: 0, vertex: vertex.id })
-    await this.#give(this.edge, { ...vote, kind: 'certificate', vertex, votes: [vote] })
+    await this.#give(this.edge, await this.#certify(number, vertex))
+  }
+
+  /** The edge can do this only in a network, as the one member of its founding. */
+  async #certify(number: number, vertex: Vertex): Promise<Certificate> {
+    const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
+    const vote = await this.#sign(ballot, new Epoch((this.ledger as Ledger).founding))
+    return { ...vote, kind: 'certificate', vertex, votes: [vote] }
+  }
+
+  /** Resolves to a part of the checkpoint. The head after it makes the newcomer ask for more. */
+  async #checkpointFrom(first: number, last: number): Promise<readonly Uint8Array[]> {
+    const { kv } = this.#owner
+    const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
+    const messages: Uint8Array[] = []
+    for (const [row, { number, signed }] of [...kv.list<Newest>(range)]) {
+      let bytes = signed
+      if (bytes === undefined) {
+        const decision = await decodeMessage(suite.hash, kv.get(`decision/${number}`) as Uint8Array)
+        bytes = encodeMessage(await this.#certify(number, (decision as Certificate).vertex)).slice()
+        kv.put(row, { number, signed: bytes })
+      }
+      messages.push(bytes)
+    }
+    return [...messages, this.#headMessage()]
   }
 
   /** Resolves to the messages for the sender, or to undefined if its frame is malformed or forged. Calls must not overlap. */
   async receive(from: string, bytes: Uint8Array): Promise<readonly Uint8Array[] | undefined> {
-    const message = await checkMessage(suite, this.ledger as Ledger, bytes)
+    const ledger = this.ledger as Ledger
+    const message = await checkMessage(suite, ledger, bytes)
     if (typeof message === 'string') return message === 'other-number' ? [] : undefined
+    if (message.kind === 'sync' && message.takesCheckpoint && ledger.isOfNetwork) {
+      const last = this.#owner.kv.get<Entry>('entry/members')?.number ?? 0
+      if (message.number <= last) return this.#checkpointFrom(message.number, last)
+    }
     if (message.kind === 'sync') return this.#since(message.number, (await this.#signers()).has(from))
     if (message.kind !== 'proposal' || message.vertex.proposer === from) await this.#give(from, message)
     return []
@@ -149,7 +185,13 @@ export class StoredLog {
     if (founding === undefined) return
     const entries: Entries = {
       get: (key) => kv.get<Entry>(`entry/${key}`),
-      set: (key, entry) => kv.put(`entry/${key}`, entry),
+      set: (key, entry) => {
+        if (this.ledger?.isOfNetwork) {
+          kv.delete(newestRow(entries.get(key)?.number ?? 0))
+          kv.put(newestRow(entry.number), { number: entry.number })
+        }
+        kv.put(`entry/${key}`, entry)
+      },
     }
     const ledger = new Ledger(
       founding,
@@ -221,8 +263,8 @@ export class StoredLog {
     this.#owner.decided(vertex)
   }
 
-  async #sign(ballot: Ballot): Promise<Vote> {
-    const { founding, epoch } = this.ledger as Ledger
+  async #sign(ballot: Ballot, epoch = (this.ledger as Ledger).epoch): Promise<Vote> {
+    const { founding } = this.ledger as Ledger
     return {
       kind: 'vote',
       ...ballot,

@@ -84,6 +84,14 @@ export class Ledger {
     return this.founding.proposer === this.edge
   }
 
+  /**
+   * True until a network's ledger has a list of members. The edge is its only signer so far, and certifies a *checkpoint*: the newest
+   * decision for each key, and last the current list. So a newcomer skips the earlier lists.
+   */
+  get takesCheckpoint(): boolean {
+    return this.isOfNetwork && this.epoch.id === this.founding.id
+  }
+
   isBanned(peerOrUser: string): boolean {
     return this.#value(`ban/${peerOrUser}`) === true
   }

@@ -35,6 +35,8 @@ export const LARGE_GOSSIP_DELAY_MS = 60_000
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 /** The edge adds decisions to its answer to `sync` until it has this size. */
 export const SYNC_BYTES = 512 * KIB
+/** Decisions of a checkpoint in one such answer, at up to 27 kB each. */
+export const CHECKPOINT_PAGE = 16
 /** Bytes that a socket may send and ask for. Above this rate it is closed, and its client reconnects. */
 export const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 /** Each frame also counts as this many bytes, for the time to check it. */

@@ -58,7 +58,7 @@ export type Message =
   | Status
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
   /** Asks for all that happened from this number on. */
-  | { readonly kind: 'sync'; readonly number: number }
+  | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint?: boolean }
   /** Ends the edge's answer to `sync`, with the number that the edge is deciding. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
 

@@ -68,6 +68,8 @@ const TOPOLOGY = {
   superLinks: 2,
   hubLinks: 2,
   superDegreeMax: 20,
+  /** The ids of peers that become supernodes before older ones. All peers of an overlay should have the same list. */
+  supernodes: [] as readonly string[],
   /** The oldest members of a group are supernodes, and the next ones are hubs. */
   superFraction: 0.1,
   hubFraction: 0.2,

@@ -11,7 +11,6 @@ import {
   openAgreement,
   verifyDecision,
 } from '../../client/agreement/index.ts'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
@@ -24,8 +23,7 @@ let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({
     vars: {
-      AGREEMENT_ROOMS: 'room *, waypost/agreement',
-      AGREEMENT_MEMBER_AGE_MS: 1_200,
+      AGREEMENT_ROOMS: 'room *',
       AGREEMENT_BYTES_MAX: 120_000,
       ADMIN_TOKEN,
     },
@@ -162,23 +160,4 @@ it('agreement: an administrator deletes it, which lifts its bans and makes its m
   await again.channel('chat').send('back', { to: ada.id })
   expect([rooms[0].peers, heard]).toEqual([[], []])
   expect((await openAgreement(again)).members).toEqual([eve.id])
-})
-
-it("agreement: the edge lists the members of a network's, and they decide", {
-  timeout: 120_000,
-}, async () => {
-  const open = async () => openAgreement(await openClient(edge.url, { network: 'voters' }))
-  const first = await openClient(edge.url, { network: 'voters' })
-  const [ada, bob] = await Promise.all([openAgreement(first), open(), open(), open()])
-  await expect.poll(() => ada.members.length, SLOWLY).toBe(4)
-  const late = await open()
-  await expect.poll(() => late.members.length, SLOWLY).toBe(5)
-  const { proof } = await late.propose('motto', 'onwards')
-  expect(await verdictOn(proof, bob.id)).toBe('valid')
-  expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
-  await expect.poll(() => ada.state).toBe('ready')
-  // Members compare their numbers a little later, over links through their hidden room.
-  await expect
-    .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)
-    .toBe(true)
 })

@@ -1,9 +1,9 @@
 // Agreement at sizes that `npm test` has no time for. protocol/agreement/README.md has the latest results.
 
-import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
 import { Random } from '../sim/random.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { attacked, type Counts, inPeace, type Setup } from './simulation/scenarios.ts'
+import { snowflakeAcceptsTwo } from './simulation/snowflake.ts'
 
 /** Members, and their share of the decisions. A fifth of them is hostile. */
 const SIZES = [
@@ -43,7 +43,8 @@ const safety: LongRun = {
       )
     }
     const counts = Object.entries(sums).map(([name, sum]) => [name, JSON.stringify(sum)])
-    const faults = total('forks') === 0 ? [] : [`${total('forks')} numbers have two certificates`]
+    const doubles = total('forks') + total('twoPrecommitted')
+    const faults = doubles === 0 ? [] : [`${doubles} numbers have two certificates`]
     return { faults, counts: Object.fromEntries(counts) }
   },
 }
@@ -111,18 +112,32 @@ const verifiers: LongRun = {
   },
 }
 
+const snowflake: LongRun = {
+  size: 100,
+  run(size, { seed }) {
+    const random = new Random(seed)
+    const count = (drops: boolean) =>
+      Array.from({ length: size }).filter(() => snowflakeAcceptsTwo(random, drops)).length
+    return {
+      faults: [],
+      counts: { 'two values accepted': count(false), 'if the edge drops answers': count(true) },
+    }
+  },
+}
+
 export const runs: LongRuns = {
   safety,
   verifiers,
+  snowflake,
   /** The size is the number of members. */
   'real-edge': {
-    size: MEMBERS_MAX,
+    size: 400,
     run: async (size, options) => (await import('./real-edge.ts')).onRealEdge(size, options),
   },
   fifth: attacks(100, { members: 400, hostile: 80 }, false),
-  'fifth-bad-draw': attacks(100, { members: 400, hostile: 80, hostileSigners: 45 }),
-  quarter: attacks(100, { members: 400, hostile: 100 }),
-  third: attacks(100, { members: 400, hostile: 132 }, true),
+  'fifth-bad-draw': attacks(100, { members: 400, hostile: 80, hostileSigners: 45 }, false),
+  'below-third': attacks(100, { members: 400, hostile: 133 }, false),
+  third: attacks(100, { members: 400, hostile: 134 }, true),
   'below-third-of-64': attacks(100, { members: 64, hostile: 21 }, false),
   'third-of-64': attacks(100, { members: 64, hostile: 22 }, true),
   'tenth-disagrees': attacks(50, { members: 400, hostile: 40, tactics: ['disagree'] }, false),

@@ -56,7 +56,9 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
   const epoch = new Epoch(founding)
   const vertex = await realVertex(founding.id, { proposer: '0', key: 'colour', value: 'red', seen: 0 })
   const header = { phase: 'commit', number: 1, round: 0 } as const
-  const certificate = encodeMessage(await certify(epoch, header, vertex, members.slice(0, epoch.quorum)))
+  const certificate = encodeMessage(
+    await certify(epoch, header, vertex, members.slice(0, epoch.signaturesFor('commit'))),
+  )
   expect(SOCKETS * certificate.length).toBeGreaterThan(2 * AGREEMENT_UNREAD_MAX)
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)

@@ -106,6 +106,24 @@ it('proofs: of more than 100 members, only the drawn ones may sign', async () =>
   )
 })
 
+it("messages: a quorum of 267 precommits survives the wire, and 266 or the signers' quorum do not suffice", {
+  tags: ['slow'],
+}, async () => {
+  const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
+  const ledger = new Ledger(large)
+  const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })
+  const whole = await certify(
+    ledger.epoch,
+    { ...COMMIT, phase: 'precommit' },
+    decided,
+    ledger.epoch.members.slice(0, 267),
+  )
+  const check = (count: number) =>
+    checkMessage(suite, ledger, encodeMessage({ ...whole, votes: whole.votes.slice(0, count) }))
+  expect(await check(267)).toMatchObject({ phase: 'precommit', votes: { length: 267 } })
+  expect([await check(266), await check(255), await check(67)]).toEqual(['forged', 'forged', 'forged'])
+})
+
 it('messages: each kind survives the wire, and cut or changed bytes never throw', async () => {
   const offer = await certify(epoch, { ...COMMIT, phase: 'offer' }, vertex, [ada])
   const messages: Message[] = [
@@ -114,6 +132,7 @@ it('messages: each kind survives the wire, and cut or changed bytes never throw'
     offer,
     { kind: 'status', number: 1, round: 2, approved: [vertex.id] },
     { kind: 'sync', number: 3 },
+    { kind: 'sync', number: 3, takesCheckpoint: true },
     { kind: 'head', number: 3, isFull: true },
   ]
   const [ledger, random] = [new Ledger(founding), new Random(1)]

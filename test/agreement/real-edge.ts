@@ -1,48 +1,54 @@
-// Many real clients in this process decide through an edge in workerd, with real encryption.
+// Many real clients decide through an edge in workerd, with real signatures.
 
-import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { connect, type Waypost } from '../../client/index.ts'
+import { once } from 'node:events'
+import { Worker } from 'node:worker_threads'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRunOptions, LongRunResult } from '../support/long-run.ts'
 import { verdictOn } from './signed-history.ts'
+import type { Command } from './voter-thread.ts'
 
-const DECISIONS = 5
+const DECISIONS = 3
+const CLIENTS_PER_THREAD = 40
 
-/** Resolves when all peers have the decision. */
-async function decide(
-  agreements: readonly Agreement[],
-  key: string,
-): Promise<{ ms: number; verdict: string }> {
-  const heard = agreements.map(
-    (agreement) =>
-      new Promise((resolve) => agreement.on('decision', (each) => each.key === key && resolve(key))),
-  )
-  const [proposer] = agreements as [Agreement]
-  const startedMs = performance.now()
-  const { proof } = await proposer.propose(key, true)
-  await Promise.all(heard)
-  return { ms: Math.round(performance.now() - startedMs), verdict: await verdictOn(proof, proposer.id) }
+async function ask<Answer>(thread: Worker, command: Command): Promise<Answer> {
+  thread.postMessage(command)
+  return (await once(thread, 'message'))[0]
 }
 
 export async function onRealEdge(size: number, { print }: LongRunOptions): Promise<LongRunResult> {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
-  const clients: Waypost[] = []
+  const threads: Worker[] = []
   try {
-    while (clients.length < size) clients.push(await connect(edge.url, { relayOnly: true }))
-    const members = clients.map(({ id }) => id)
-    const agreements: Agreement[] = []
-    for (const client of clients) agreements.push(await openAgreement(await client.join('hall'), { members }))
+    const members: string[] = []
+    while (members.length < size) {
+      const thread = new Worker(new URL('voter-thread.ts', import.meta.url), { workerData: edge.url })
+      const count = Math.min(CLIENTS_PER_THREAD, size - members.length)
+      threads.push(thread)
+      members.push(...(await ask<string[]>(thread, { kind: 'connect', count })))
+    }
+    let id = ''
+    for (const [at, thread] of threads.entries()) {
+      id = await ask(thread, { kind: 'open', members })
+      print(`${Math.min(size, (at + 1) * CLIENTS_PER_THREAD)} members have opened it`)
+    }
     const faults: string[] = []
     const times: number[] = []
     for (let number = 1; number <= DECISIONS; number++) {
-      const { ms, verdict } = await decide(agreements, `key ${number}`)
-      print(`decision ${number}: ${ms} ms`)
-      times.push(ms)
-      if (verdict !== 'valid') faults.push(`the proof of decision ${number} is ${verdict}`)
+      const startedMs = performance.now()
+      const proofs = await Promise.all(
+        threads.map((thread, at) =>
+          ask<Uint8Array>(thread, { kind: 'decide', key: `${number}`, proposes: at === 0 }),
+        ),
+      )
+      times.push(Math.round(performance.now() - startedMs))
+      print(`decision ${number}: ${times.at(-1)} ms`)
+      for (const proof of proofs)
+        if ((await verdictOn(proof, id)) !== 'valid')
+          faults.push(`a proof of decision ${number} is not valid`)
     }
     return { faults, counts: { 'ms until all have it': times.join(', ') } }
   } finally {
-    await Promise.all(clients.map((client) => client.close()))
+    await Promise.all(threads.map((thread) => thread.terminate()))
     await edge.stop()
   }
 }

@@ -5,7 +5,13 @@ import { Ledger } from '../../protocol/agreement/ledger.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
 import { mayAgree, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
-import { type Certificate, EDGE, type Phase, type Vertex } from '../../protocol/agreement/types.ts'
+import {
+  type Certificate,
+  EDGE,
+  FINAL_ROUND,
+  type Phase,
+  type Vertex,
+} from '../../protocol/agreement/types.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { Random } from '../sim/random.ts'
 import { EDGE_KEY, type Peer, voteOf, World } from './simulation/world.ts'
@@ -119,9 +125,9 @@ function certificateOf(phase: Phase, round: number, vertex: Vertex, signer = EDG
   }
 }
 
-/** One member of four, which hears only what the test gives it. */
-function lonelyMember() {
-  const world = new World({ members: 4, hostile: 0 }, new Random(1))
+/** One member, which hears only what the test gives it. */
+function lonelyMember(members = 4) {
+  const world = new World({ members, hostile: 0 }, new Random(1))
   const peer = world.peers[0] as Peer
   const effects: MemberEffect[] = []
   world.observe = (_, effect) => effects.push(effect)
@@ -178,3 +184,62 @@ it.each([5, 70])(
     expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
   },
 )
+
+it('member of a large agreement: precommits one vertex for a number, also after a reload', () => {
+  const { world, peer, give, votes, first, second } = lonelyMember(70)
+  give(certificateOf('offer', 0, second))
+  give(certificateOf('offer', FINAL_ROUND, first))
+  world.reload(peer)
+  give(certificateOf('offer', FINAL_ROUND, second))
+  give(certificateOf('prepare', 0, second))
+  expect(votes()).toEqual([`prepare ${second.id}`, `precommit ${first.id}`])
+})
+
+it('member of a large agreement: precommits a vertex that it refused only if the vertex has a lock', () => {
+  const { world, peer, votes, first, second } = lonelyMember(70)
+  const hear = (message: Certificate) => world.give(peer, { kind: 'message', from: EDGE, message })
+  hear(certificateOf('offer', FINAL_ROUND, first))
+  hear(certificateOf('prepare', 0, second))
+  expect(votes()).toEqual([])
+  hear(certificateOf('prepare', 0, first))
+  expect(votes()).toEqual([`precommit ${first.id}`])
+})
+
+it('large agreement: a proposal with false approvals holds up others for one timeout', () => {
+  const world = new World({ members: 100, hostile: 20 }, new Random(1))
+  const [proposer] = world.honest as [Peer]
+  world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 50
+  const times = ['false', 'second', 'third'].map((key) => {
+    const [vertex, beganAtMs] = [world.vertex(proposer.id, 0, key, 1), world.queue.nowMs]
+    world.give(proposer, { kind: 'propose', vertex })
+    world.queue.runUntil(() => world.decisions.at(-1)?.vertex === vertex, key === 'false' ? 1_000 : 60_000)
+    const [bait] = proposer.machine?.ledger.open.keys() ?? []
+    const status = {
+      kind: 'status',
+      number: world.decisions.length + 1,
+      round: 0,
+      approved: [bait as string],
+    } as const
+    for (const { id } of world.hostile) world.send(id, EDGE, status)
+    const tookMs = world.queue.nowMs - beganAtMs
+    world.queue.runUntil(() => false, 1_000)
+    return tookMs
+  })
+  expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['second', 'third'])
+  expect(times[1]).toBeGreaterThan(3_000)
+  expect(times[2]).toBeLessThan(1_500)
+})
+
+it('large agreement: a member from which the edge hides a decision gets it from other members', () => {
+  const world = new World({ members: 70, hostile: 0 }, new Random(1))
+  const [proposer, victim] = world.peers as [Peer, Peer]
+  world.moveTo(victim, 1)
+  world.give(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
+  world.queue.runUntil(() => false, 2_000)
+  world.adversary = { receive() {}, signed() {}, intercepts: (from) => from === victim.id }
+  world.moveTo(victim, 0)
+  world.queue.runUntil(() => false, 30_000)
+  expect(victim.machine?.decisions).toHaveLength(0)
+  world.queue.runUntil(() => false, 60_000)
+  expect(victim.machine?.decisions).toHaveLength(1)
+})

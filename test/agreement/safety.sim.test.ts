@@ -23,15 +23,17 @@ it.each([
 )
 
 it('agreement: 400 members with a hostile fifth never have two certificates for a number', () => {
-  expect(attacked({ members: 400, hostile: 80, decisions: 8, seed: 1 })).toMatchObject({
-    decided: 8,
+  expect(attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 })).toMatchObject({
+    decided: 20,
     forks: 0,
+    twoPrecommitted: 0,
+    undecided: 0,
   })
 })
 
 it.each([
   [7, 3, undefined],
-  [400, 132, 40],
+  [400, 134, 40],
 ])('agreement: the attacker forks %i members with %i hostile ones', (members, hostile, hostileSigners) => {
   const setup = {
     members,
@@ -41,7 +43,7 @@ it.each([
     hasFaults: false,
     attackMs: 15_000,
   } as const
-  expect(attacked({ ...setup, decisions: 6, seed: 1 }).forks).toBeGreaterThan(0)
+  expect(attacked({ ...setup, decisions: 12, seed: 1 }).forks).toBeGreaterThan(0)
 })
 
 it('agreement: 400 members decide within a simulated second', () => {

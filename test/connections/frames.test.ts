@@ -74,6 +74,7 @@ describe('configure', () => {
     [{ discoverMs: Number.POSITIVE_INFINITY }, 'discoverMs must be finite'],
     [{ superFraction: 10 }, 'superFraction must be at most 1'],
     [{ degree: 10 }, 'degree (10) must not be above degreeHigh (8)'],
+    [{ supernodes: ['bob'] }, 'must be an array of peer ids'],
     [{ mode: 'carier' }, "Did you mean 'carrier'?"],
     [{ shares: { bulk: { weight: 1 } } }, 'shares.bulk.minKbps must be a number'],
   ])('configure: refuses %j', (changes, message) => {

@@ -57,6 +57,18 @@ describe('topology: shapes', () => {
     expect([mean(superLinks) > 1.5, world.reach()]).toEqual([true, 1])
   })
 
+  it('topology: listed peers become supernodes before older ones, and are still at most a tenth', () => {
+    const supernodes: string[] = []
+    const world = new OverlayWorld({ supernodes })
+    const peers = world.add(400, (i) => ({ joinedAtMs: i - HOUR_MS }))
+    supernodes.push(...peers.slice(-120))
+    world.announce()
+    world.run(2 * MINUTE_MS)
+    const supers = peers.filter((peer) => world.machine(peer).role === 'super')
+    expect(supers.length / peers.length).toBeCloseTo(0.1, 1)
+    expect([supers.every((peer) => supernodes.includes(peer)), world.reach()]).toEqual([true, 1])
+  })
+
   it('topology: young peers in several groups form one mesh without supernodes', () => {
     const { world, peers } = settled(400)
     expect(new Set(peers.map((peer) => `${world.machine(peer).shape} ${world.machine(peer).role}`))).toEqual(

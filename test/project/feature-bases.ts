@@ -2,6 +2,7 @@
 
 /** A feature without a line here is built on the core alone. */
 export const BASES: Readonly<Record<string, readonly string[]>> = {
+  agreement: ['connections'],
   compute: ['connections', 'dht'],
   documents: ['connections'],
   ipfs: ['dht'],

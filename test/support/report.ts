@@ -15,7 +15,11 @@ export interface LinkReport {
 }
 
 export interface Report {
-  readonly connections?: { readonly circuits: number; readonly isLive: boolean }
+  readonly connections?: {
+    readonly circuits: number
+    readonly isLive: boolean
+    readonly supernodes: readonly string[]
+  }
   readonly edge: string
   /** Undefined with one edge. */
   readonly edges?: readonly {

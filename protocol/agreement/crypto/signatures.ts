@@ -134,9 +134,14 @@ export async function checkMessage(
   bytes: Uint8Array,
 ): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
   try {
-    if ((votedNumber(bytes) ?? ledger.number) !== ledger.number) return 'other-number'
+    const isOfOtherNumber = (votedNumber(bytes) ?? ledger.number) !== ledger.number
+    if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'
     const message = await decodeMessage(crypto.hash, bytes)
-    return (await isAuthentic(crypto, ledger, message)) ? message : 'forged'
+    return (await isAuthentic(crypto, ledger, message))
+      ? message
+      : isOfOtherNumber
+        ? 'other-number'
+        : 'forged'
   } catch (error) {
     if (error instanceof WireError) return 'malformed'
     throw error

@@ -146,7 +146,8 @@ export function encodeMessage(message: Message): Uint8Array {
       writer.u32(message.number).u32(message.round)
       return message.approved.reduce((all, id) => all.bytes(idBytes(id)), writer).done()
     case 'sync':
-      return writer.u32(message.number).done()
+      writer.u32(message.number)
+      return (message.takesCheckpoint ? writer.u8(1) : writer).done()
     case 'head':
       return writer.u32(message.number).u8(Number(message.isFull)).done()
   }
@@ -184,7 +185,7 @@ async function readMessage(hash: Hash, reader: Reader): Promise<Message> {
       return { kind, number, round, approved: Array.from({ length }, () => readId(reader)) }
     }
     case 'sync':
-      return { kind, number: reader.u32() }
+      return { kind, number: reader.u32(), takesCheckpoint: reader.remaining > 0 && reader.u8() === 1 }
     case 'head':
       return { kind, number: reader.u32(), isFull: reader.u8() === 1 }
     default:

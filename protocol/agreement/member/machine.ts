@@ -23,7 +23,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly ledger: Ledger
   readonly random: Random
   readonly approved = new Set<string>()
-  /** The decision with number 1 comes first. */
+  /** In order. Numbers before the end of a checkpoint may be missing. */
   readonly decisions: Certificate[] = []
   #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer votes. */
@@ -36,6 +36,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #isEdgeAccused = false
   #isConnected = false
   #uploadedFrom = 0
+  /** The last number of the checkpoint. Only newcomers accept its certificates. */
+  #checkpointEnd = 0
   /** When each peer was last helped to catch up. */
   readonly #helpedAtMs = new Map<string, number>()
   /** When each decision may go to peers that lack it. */
@@ -110,12 +112,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
     if (isOffer && message.votes[0]?.signer === ledger.edge) this.#compareOffer(from, message)
+    const isDecision = message.kind === 'certificate' && message.phase === 'commit'
+    if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number)
+      this.#checkpointEnd = ledger.number = message.number
     if (message.number !== ledger.number)
       return message.kind === 'status' || message.kind === 'sync'
         ? this.#help(from, message.number, nowMs)
         : undefined
-    if (message.kind === 'certificate' && message.phase === 'commit')
-      return this.#decide(from, message, nowMs)
+    if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer) this.#open(message.vertex, nowMs)
     if (message.kind !== 'status' || ledger.epoch.has(from)) this.#giveToVoting(from, message, nowMs)
   }
@@ -161,7 +165,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     for (const [other, atMs] of this.#helpedAtMs) if (nowMs - atMs >= 1_000) this.#helpedAtMs.delete(other)
     this.#helpedAtMs.set(name, nowMs)
     if (number > this.ledger.number) this.#sendStatus(peer)
-    else if (nowMs >= (this.#helpFromMs[number - 1] ?? 0)) this.#sendDecisions(peer, number)
+    else if (nowMs >= (this.#helpFromMs.at(number - this.ledger.number) ?? 0))
+      this.#sendDecisions(peer, number)
   }
 
   #compareOffer(from: string, offer: Certificate): void {
@@ -298,7 +303,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #sendDecisions(to: string, from: number): void {
-    for (const message of this.decisions.slice(from - 1, from - 1 + CATCH_UP_DECISIONS))
+    if (from <= this.#checkpointEnd) return
+    for (const message of this.decisions.slice(from - this.ledger.number).slice(0, CATCH_UP_DECISIONS))
       this.#send(to, message)
   }
 
@@ -310,7 +316,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #sync(): void {
-    this.#send(EDGE, { kind: 'sync', number: this.ledger.number })
+    const { number, takesCheckpoint } = this.ledger
+    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
   }
 
   #send(to: string, message: Message): void {

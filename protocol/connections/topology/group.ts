@@ -1,5 +1,6 @@
 // Derives a group's roles, networks and stability from its roster.
 
+import { tabOf } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import type { Member, Role } from './types.ts'
 
@@ -11,7 +12,9 @@ export class Group {
   readonly networks: number
   /** The members that can serve others, oldest first. */
   readonly #elders: readonly Member[]
-  readonly #ranks: ReadonlyMap<string, number>
+  #ranking:
+    | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
+    | undefined
 
   private constructor(members: readonly Member[]) {
     this.members = members
@@ -19,7 +22,6 @@ export class Group {
     this.#elders = members
       .filter(({ isCarrier, isReachable }) => isCarrier && isReachable)
       .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
-    this.#ranks = new Map(this.#elders.map(({ peer }, rank) => [peer, rank]))
   }
 
   static of(members: readonly Member[]): Group {
@@ -28,8 +30,8 @@ export class Group {
     return group
   }
 
-  roleOf(peer: string, { superFraction, hubFraction }: ConnectionSettings): Role {
-    const fraction = (this.#ranks.get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
+  roleOf(peer: string, { supernodes, superFraction, hubFraction }: ConnectionSettings): Role {
+    const fraction = (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
     if (fraction < superFraction) return 'super'
     return fraction < superFraction + hubFraction ? 'hub' : 'leaf'
   }
@@ -37,5 +39,15 @@ export class Group {
   isStable({ stableFraction, stableAgeMs }: ConnectionSettings, nowMs: number): boolean {
     const last = this.#elders[Math.max(0, Math.ceil(this.members.length * stableFraction) - 1)]
     return last !== undefined && nowMs - last.joinedAtMs >= stableAgeMs
+  }
+
+  #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
+    if (this.#ranking?.supernodes !== supernodes) {
+      const listed = new Set(supernodes)
+      const order = ({ peer }: Member) => (listed.has(tabOf(peer).id) ? 0 : 1)
+      const ranked = this.#elders.toSorted((a, b) => order(a) - order(b))
+      this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
+    }
+    return this.#ranking.ranks
   }
 }

@@ -1,0 +1,88 @@
+// The agreement of a network, with real clients and an edge in workerd.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { openAgreement } from '../../client/agreement/index.ts'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import type { Report } from '../support/report.ts'
+import { verdictOn } from './signed-history.ts'
+
+const SLOWLY = { timeout: 40_000 }
+let edge: LocalEdge
+let networks = 0
+beforeAll(async () => {
+  edge = await LocalEdge.start({
+    vars: { AGREEMENT_ROOMS: 'waypost/agreement', AGREEMENT_MEMBER_AGE_MS: 1_200 },
+  })
+})
+afterAll(() => edge.stop())
+
+async function fourMembers() {
+  const network = `voters-${++networks}`
+  const open = async () => openAgreement(await openClient(edge.url, { network }))
+  const first = await openClient(edge.url, { network })
+  const [ada, bob] = await Promise.all([openAgreement(first), open(), open(), open()])
+  await expect.poll(() => ada.members.length, SLOWLY).toBe(4)
+  return { network, open, first, ada, bob }
+}
+
+it("agreement: the edge lists the members of a network's, and they decide", {
+  tags: ['slow'],
+  timeout: 120_000,
+}, async () => {
+  const { open, first, ada, bob } = await fourMembers()
+  const late = await open()
+  await expect.poll(() => late.members.length, SLOWLY).toBe(5)
+  const { proof } = await late.propose('motto', 'onwards')
+  expect(await verdictOn(proof, bob.id)).toBe('valid')
+  expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
+  await expect.poll(() => ada.state).toBe('ready')
+  // Members compare their numbers a little later, over links through their hidden room.
+  await expect
+    .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)
+    .toBe(true)
+})
+
+it('checkpoint: a newcomer gets the newest decision for each key, skips the earlier lists, and votes after a reload', {
+  tags: ['slow'],
+  timeout: 120_000,
+}, async () => {
+  const { network, open, ada } = await fourMembers()
+  const keys = Array.from({ length: CHECKPOINT_PAGE + 2 }, (_, at) => `key ${at}`)
+  for (const key of keys) await ada.propose(key, 'old')
+  await ada.propose('key 0', 'newer')
+  await open()
+  await expect.poll(() => ada.members.length, SLOWLY).toBe(5)
+  const last = await ada.propose('key 1', 'newest')
+
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+  for (const visit of ['first', 'second']) {
+    const client = await openClient(edge.url, { network, identity: 'eve', directory })
+    const late = await openAgreement(client)
+    for (const key of keys) {
+      expect(late.get(key)).toMatchObject({ id: ada.get(key)?.id, number: ada.get(key)?.number })
+      expect(await verdictOn(late.get(key)?.proof as Uint8Array, ada.id)).toBe('valid')
+    }
+    expect(late.get('key 1')?.proof.length).toBeLessThan(last.proof.length)
+    await expect.poll(() => late.members.length, SLOWLY).toBe(6)
+    expect(await verdictOn((await late.propose('key 2', visit)).proof, ada.id)).toBe('valid')
+    await expect.poll(() => ada.get('key 2')?.value).toBe(visit)
+    if (visit === 'first') await client.close()
+  }
+})
+
+it("supernodes: a network's decision reaches the topologies of its clients", {
+  timeout: 120_000,
+}, async () => {
+  const { first, ada, bob } = await fourMembers()
+  await expect.poll(() => bob.members.length, SLOWLY).toBe(4)
+  await expect(ada.propose('supernodes', ['bob'])).rejects.toThrow(/array of peer ids/)
+  await bob.propose('supernodes', [first.id])
+  await expect.poll(() => (first.status().report as Report).connections?.supernodes).toEqual([first.id])
+})

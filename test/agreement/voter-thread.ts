@@ -1,0 +1,38 @@
+// A thread of real-edge.ts, with some of the clients. One event loop for hundreds of clients would miss the edge's pongs.
+
+import { on } from 'node:events'
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
+import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
+import { connect, type Waypost } from '../../client/index.ts'
+
+/** Each command gets one answer. `decide` answers with a proof when all clients of the thread have the decision. */
+export type Command =
+  | { readonly kind: 'connect'; readonly count: number }
+  | { readonly kind: 'open'; readonly members: readonly string[] }
+  | { readonly kind: 'decide'; readonly key: string; readonly proposes: boolean }
+
+const LIMITS = { timeoutMs: 300_000 }
+const clients: Waypost[] = []
+const agreements: Agreement[] = []
+
+async function obey(command: Command): Promise<unknown> {
+  if (command.kind === 'connect') {
+    while (clients.length < command.count) clients.push(await connect(workerData, { relayOnly: true }))
+    return clients.map(({ id }) => id)
+  }
+  if (command.kind === 'open') {
+    for (const client of clients)
+      agreements.push(await openAgreement(await client.join('hall'), { members: command.members, ...LIMITS }))
+    return agreements[0]?.id
+  }
+  const { key, proposes } = command
+  const heard = agreements.map(
+    (agreement) =>
+      new Promise((resolve) => agreement.on('decision', (each) => each.key === key && resolve(key))),
+  )
+  await Promise.all([...heard, proposes && agreements[0]?.propose(key, true, LIMITS)])
+  return agreements[0]?.get(key)?.proof
+}
+
+const port = parentPort as MessagePort
+for await (const [command] of on(port, 'message')) port.postMessage(await obey(command))
