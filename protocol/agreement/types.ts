@@ -36,7 +36,7 @@ export interface Vote extends Ballot, Signed {
   readonly kind: 'vote'
 }
 
-/** An offer has the signature of one leader. A quorum of `prepare` is a lock. A quorum of `commit` is final. */
+/** An offer has the signature of one leader. A quorum of `prepare` is a lock. Signers answer a quorum of `precommit`. A quorum of `commit` is final. */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'
   readonly vertex: Vertex

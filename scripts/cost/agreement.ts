@@ -1,5 +1,6 @@
 // The billed amounts of agreements, and their part of the cost page.
 
+import { SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
 import { marginalDollars } from './bill.ts'
 import { dollars, table } from './format.ts'
 import { sumOf, usageOf } from './usage.ts'
@@ -8,9 +9,10 @@ import { sumOf, usageOf } from './usage.ts'
 const ROWS_WRITTEN = 6
 
 export function agreements(): string {
-  const rows = [4, 16, 64].map((members) => {
-    // Each member approves, prepares and commits.
-    const decision = usageOf({ messages: 1 + 3 * members, rowsWritten: ROWS_WRITTEN })
+  const rows = [4, 16, 64, 400].map((members) => {
+    // Each member approves and votes twice. A large agreement adds the signers' votes, a final offer and a stored lock.
+    const [messages, rows] = members > TWO_PHASE_MEMBERS_MAX ? [SIGNERS_MAX, 3] : [0, 0]
+    const decision = usageOf({ messages: 1 + 3 * members + messages, rowsWritten: ROWS_WRITTEN + rows })
     return [`${members}`, dollars(marginalDollars(sumOf([[1_000, decision]])))]
   })
   return `## Agreements
