@@ -8,7 +8,7 @@ export interface AgreementOptions<Value = unknown> extends Limits {
   readonly id?: string
   /** The first members. An agreement that was founded with others is refused. Without it, the founder is the only first member. */
   readonly members?: readonly PeerId[]
-  /** Says whether we vote for another member's proposal. It may ask the user. Default: yes. */
+  /** Says whether we vote for another member's proposal. It may ask the user. Default: yes, except to a network's `supernodes`. */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
 

@@ -18,7 +18,7 @@ import { checkOptions } from '../core/options.ts'
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import { OpenAgreement, type Place } from './open-agreement.ts'
-import { checkMembers, within } from './proposals.ts'
+import { checkMembers, isPeerList, within } from './proposals.ts'
 
 export type {
   Agreement,
@@ -125,8 +125,9 @@ function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
     name: NETWORK_ROOM,
     tabs: () => room.members,
     enforce({ key, value }) {
-      // Other clients may have proposed an invalid list. Then the last valid one stays.
-      if (key === 'supernodes') configure(waypost, { supernodes: value as string[] }).catch(() => {})
+      // A modified client may have proposed an invalid list. The call fails only if its code cannot be loaded.
+      if (key === 'supernodes')
+        configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(() => {})
     },
     release: () => void room.leave(),
   }

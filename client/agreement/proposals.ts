@@ -36,14 +36,14 @@ export function checkMembers(what: string, members: readonly string[]): string[]
   return sorted
 }
 
+export const isPeerList = (value: unknown): value is string[] => Array.isArray(value) && value.every(isPeerId)
+
 export function checkProposal(key: string, value: unknown): void {
   if (typeof key !== 'string') throw new TypeError('propose: the key must be a string')
   if (key === '' || !key.isWellFormed() || utf8(key).length > KEY_BYTES_MAX)
     throw new RangeError(`propose: the key must be text of 1 to ${KEY_BYTES_MAX} bytes`)
   if (key === 'members' || key === 'founding')
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
-  if (key === 'supernodes' && !(Array.isArray(value) && value.every(isPeerId)))
-    throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
   if (length > VALUE_BYTES_MAX)
@@ -107,15 +107,18 @@ export class Proposals {
   #count = 0
   #closed: WaypostError | undefined
 
-  constructor(host: FeatureHost, member: Member, approve: AgreementOptions['approve'] = () => true) {
+  constructor(host: FeatureHost, member: Member, approve: AgreementOptions['approve']) {
     this.#host = host
     this.#member = member
-    this.#approver.add('approve', approve)
+    // Otherwise any one member could change the topologies of a whole network.
+    this.#approver.add('approve', approve ?? (({ key }) => !this.#namesSupernodes(key)))
   }
 
   async propose(key: string, value: unknown, limits: Limits): Promise<Decision> {
     const { suite, self } = this.#host
     const { ledger } = this.#member.machine
+    if (this.#namesSupernodes(key) && !isPeerList(value))
+      throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
     if (this.#count >= openProposalsMax(ledger.epoch.members.length))
       throw new WaypostError('queue-full', `${this.#count} proposals of this peer are open`, {
         hint: 'Await them first.',
@@ -169,6 +172,10 @@ export class Proposals {
     this.#closed = error
     for (const { reject } of this.#waiting.values()) reject(error)
     this.#abortQuestions()
+  }
+
+  #namesSupernodes(key: string): boolean {
+    return key === 'supernodes' && this.#member.machine.ledger.isOfNetwork
   }
 
   #abortQuestions(): void {

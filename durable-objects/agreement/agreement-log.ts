@@ -1,6 +1,6 @@
 // One object for each agreement. It holds the sockets for stored-log.ts, and passes bans on to the room.
 
-import { encodeBatch, encodeWelcome } from '../../protocol/agreement/crypto/wire.ts'
+import { encodeWelcome, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
@@ -204,11 +204,13 @@ export class AgreementLog extends EdgeObject<LogSettings> {
       for (const each of this.#sockets.keys()) this.#welcome(each, log, '')
       return
     }
+    // After a restart all peers ask at once, and their answers would not fit into the memory.
+    if (isSync(bytes) && this.#outbox.isBusy(socket))
+      return this.#outbox.retry(socket, () => this.#inTurn((again) => this.#receive(again, socket, bytes)))
     const number = log.ledger.number
     const answer = await log.receive(peer, bytes)
     if (answer === undefined) return this.#remove(socket, 'malformed')
-    const frame = encodeBatch(answer)
-    if (answer.length > 0 && this.#charge(socket, frame.length)) this.#send(socket, frame)
+    if (answer.length > 0 && this.#charge(socket, answer.length)) this.#outbox.add(answer, [socket])
     if (log.ledger.number > number) await this.#sendBans()
   }
 

@@ -1,4 +1,4 @@
-// Sends one frame to many sockets. The platform copies a frame for each socket, and 400 certificates would not fit into the memory.
+// Paces the frames of a log. The platform copies a frame for each socket, and 400 certificates would not fit into the memory.
 // So a large frame waits until other sockets have read theirs.
 
 import { OUTBOX } from '../../protocol/agreement/limits.ts'
@@ -23,7 +23,11 @@ export class Outbox {
   readonly #queues = new Map<WebSocket, { readonly frames: Uint8Array[]; bytes: number }>()
   /** A socket gets a frame only once, however often its peer asks for it. */
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
+  readonly #retries = new Map<WebSocket, () => unknown>()
   #unread: Unread[] = []
+  /** The sums of `#unread`, in all and for each address. */
+  #total = 0
+  readonly #ofSource = new Map<string, number>()
   #timer: ReturnType<typeof setTimeout> | undefined
 
   constructor(owner: OutboxOwner) {
@@ -36,37 +40,39 @@ export class Outbox {
     for (const socket of sockets.filter((each) => !receivers.has(each))) {
       const queue = this.#queues.get(socket) ?? { frames: [], bytes: 0 }
       receivers.add(socket)
+      if (queue.bytes > OUTBOX.queueBytesMax) this.#owner.overflowed(socket)
       queue.frames.push(frame)
       queue.bytes += frame.length
       this.#queues.set(socket, queue)
-      if (queue.bytes > OUTBOX.queueBytesMax) this.#owner.overflowed(socket)
     }
     this.#flush()
   }
 
+  /** Returns true if a large frame for this socket might have to wait. */
+  isBusy(socket: WebSocket): boolean {
+    return this.#queues.has(socket) || this.#isFull(this.#owner.sourceOf(socket) ?? '')
+  }
+
+  /** Runs the task when the socket is no longer busy. It replaces an earlier task for this socket. */
+  retry(socket: WebSocket, task: () => unknown): void {
+    this.#retries.set(socket, task)
+    this.#checkLater()
+  }
+
   #flush(): void {
-    this.#unread = this.#unread.filter(
-      ({ socket, untilMs }) => socket.bufferedAmount > 0 && Date.now() < untilMs,
-    )
-    const ofSource = new Map<string, number>()
-    let total = 0
-    const count = ({ source, bytes }: Unread) => {
-      ofSource.set(source, (ofSource.get(source) ?? 0) + bytes)
-      total += bytes
-    }
-    this.#unread.forEach(count)
+    const before = this.#unread
+    this.#unread = []
+    this.#total = 0
+    this.#ofSource.clear()
+    for (const each of before)
+      if (each.socket.bufferedAmount > 0 && Date.now() < each.untilMs) this.#count(each)
     for (const [socket, queue] of this.#queues) {
       const source = this.#owner.sourceOf(socket)
-      for (
-        let frame = queue.frames[0];
-        frame !== undefined && source !== undefined;
-        frame = queue.frames[0]
-      ) {
+      while (source !== undefined && queue.frames[0] !== undefined) {
+        const [frame] = queue.frames
         if (frame.length > OUTBOX.smallFrameBytes) {
-          if (total >= OUTBOX.unreadMax || (ofSource.get(source) ?? 0) >= OUTBOX.addressUnreadMax) break
-          const unread = { socket, source, bytes: frame.length, untilMs: Date.now() + OUTBOX.waitMaxMs }
-          this.#unread.push(unread)
-          count(unread)
+          if (this.#isFull(source)) break
+          this.#count({ socket, source, bytes: frame.length, untilMs: Date.now() + OUTBOX.waitMaxMs })
         }
         queue.frames.shift()
         queue.bytes -= frame.length
@@ -74,10 +80,28 @@ export class Outbox {
       }
       if (queue.frames.length === 0 || source === undefined) this.#queues.delete(socket)
     }
-    if (this.#queues.size === 0) return
+    this.#checkLater()
+  }
+
+  #count(unread: Unread): void {
+    this.#unread.push(unread)
+    this.#total += unread.bytes
+    this.#ofSource.set(unread.source, (this.#ofSource.get(unread.source) ?? 0) + unread.bytes)
+  }
+
+  #isFull(source: string): boolean {
+    return this.#total >= OUTBOX.unreadMax || (this.#ofSource.get(source) ?? 0) >= OUTBOX.addressUnreadMax
+  }
+
+  #checkLater(): void {
+    if (this.#queues.size + this.#retries.size === 0) return
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined
       this.#flush()
+      for (const [socket, task] of [...this.#retries].filter(([each]) => !this.isBusy(each))) {
+        this.#retries.delete(socket)
+        task()
+      }
     }, OUTBOX.checkEveryMs)
   }
 }

@@ -51,6 +51,7 @@ interface Newest {
   readonly signed?: Uint8Array
 }
 
+const NO_ANSWER = new Uint8Array()
 const newestRow = (number: number) => `newest/${`${number}`.padStart(10, '0')}`
 
 export class StoredLog {
@@ -110,8 +111,10 @@ export class StoredLog {
     if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)) return
     const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, key: 'members', value }
     const vertex = await signVertex(suite.hash, this.#key, draft)
-    if (number > 1) return this.#give(this.edge, { kind: 'proposal', vertex })
-    await this.#give(this.edge, await this.#certify(number, vertex))
+    await this.#give(
+      this.edge,
+      number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex),
+    )
   }
 
   /** The edge can do this only in a network, as the one member of its founding. */
@@ -122,11 +125,14 @@ export class StoredLog {
   }
 
   /** Resolves to a part of the checkpoint. The head after it makes the newcomer ask for more. */
-  async #checkpointFrom(first: number, last: number): Promise<readonly Uint8Array[]> {
+  async #checkpointFrom(first: number, isSigner: boolean): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
+    const last = kv.get<Entry>('entry/members')?.number ?? 0
+    if (first > last) return this.#since(first, isSigner)
     const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
     const messages: Uint8Array[] = []
-    for (const [row, { number, signed }] of [...kv.list<Newest>(range)]) {
+    const rows = [...kv.list<Newest>(range)]
+    for (const [row, { number, signed }] of rows) {
       let bytes = signed
       if (bytes === undefined) {
         const decision = await decodeMessage(suite.hash, kv.get(`decision/${number}`) as Uint8Array)
@@ -135,21 +141,27 @@ export class StoredLog {
       }
       messages.push(bytes)
     }
-    return [...messages, this.#headMessage()]
+    const isComplete = rows.at(-1)?.[1].number === last
+    return [...messages, ...(isComplete ? this.#since(last + 1, isSigner) : [this.#headMessage()])]
   }
 
-  /** Resolves to the messages for the sender, or to undefined if its frame is malformed or forged. Calls must not overlap. */
-  async receive(from: string, bytes: Uint8Array): Promise<readonly Uint8Array[] | undefined> {
-    const ledger = this.ledger as Ledger
-    const message = await checkMessage(suite, ledger, bytes)
-    if (typeof message === 'string') return message === 'other-number' ? [] : undefined
-    if (message.kind === 'sync' && message.takesCheckpoint && ledger.isOfNetwork) {
-      const last = this.#owner.kv.get<Entry>('entry/members')?.number ?? 0
-      if (message.number <= last) return this.#checkpointFrom(message.number, last)
+  /** Resolves to the frame for the sender, which may be empty. Resolves to undefined if its frame is malformed or forged. Calls must not overlap. */
+  async receive(from: string, bytes: Uint8Array): Promise<Uint8Array | undefined> {
+    const message = await checkMessage(suite, this.ledger as Ledger, bytes)
+    if (typeof message === 'string') return message === 'other-number' ? NO_ANSWER : undefined
+    if (message.kind === 'sync') {
+      const isSigner = (await this.#signers()).has(from)
+      return encodeBatch(
+        message.takesCheckpoint && this.ledger?.isOfNetwork
+          ? await this.#checkpointFrom(message.number, isSigner)
+          : this.#since(message.number, isSigner),
+      )
     }
-    if (message.kind === 'sync') return this.#since(message.number, (await this.#signers()).has(from))
-    if (message.kind !== 'proposal' || message.vertex.proposer === from) await this.#give(from, message)
-    return []
+    if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_ANSWER
+    const effects = await this.#give(from, message)
+    if (!effects.some(({ kind }) => kind === 'sendLock')) return NO_ANSWER
+    this.#lockFrame ??= encodeBatch([this.#owner.kv.get<Uint8Array>('lock') as Uint8Array])
+    return this.#lockFrame
   }
 
   get #head(): Head {
@@ -199,6 +211,10 @@ export class StoredLog {
       this.#head.number,
       new Epoch(kv.get<Vertex>('epoch') ?? founding),
     )
+    // A log from before checkpoints lacks their rows.
+    if (ledger.isOfNetwork && kv.get(newestRow(ledger.number - 1)) === undefined)
+      for (const [, { number }] of [...kv.list<Entry>({ prefix: 'entry/' })])
+        kv.put(newestRow(number), { number })
     const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
     for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) ledger.open.set(vertex.id, vertex)
     const offered = kv.get<OfferRecord>('offer')
@@ -209,24 +225,23 @@ export class StoredLog {
       await this.#give(this.edge, await this.#sign(offered.ballot))
   }
 
-  async #give(from: string, message: Message): Promise<void> {
-    if (this.#isFull) return
+  async #give(from: string, message: Message): Promise<readonly LogEffect[]> {
+    if (this.#isFull) return []
     const signers = await this.#signers()
-    for (const effect of (this.#machine as LogMachine).receive(
-      { kind: 'message', from, message },
-      Date.now(),
-    )) {
+    const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message }, Date.now())
+    for (const effect of effects) {
       // A vote is the last effect. So all writes of one input are one transaction.
       if (effect.kind === 'vote') await this.#give(this.edge, await this.#sign(effect.ballot))
-      else this.#perform(effect, signers)
+      else if (effect.kind !== 'sendLock') this.#perform(effect, signers)
     }
+    return effects
   }
 
   get #isFull(): boolean {
     return this.#head.bytes >= this.#owner.bytesMax
   }
 
-  #perform(effect: Exclude<LogEffect, { kind: 'vote' }>, signers: Peers): void {
+  #perform(effect: Exclude<LogEffect, { kind: 'vote' | 'sendLock' }>, signers: Peers): void {
     const { kv } = this.#owner
     switch (effect.kind) {
       case 'broadcast':
@@ -236,9 +251,6 @@ export class StoredLog {
         )
       case 'storeLock':
         return kv.put('lock', encodeMessage(effect.certificate).slice())
-      case 'sendLock':
-        this.#lockFrame ??= encodeBatch([kv.get<Uint8Array>('lock') as Uint8Array])
-        return this.#owner.send(this.#lockFrame, new Set([effect.to]))
       case 'storeProposal':
         return kv.put(`open/${effect.vertex.id}`, effect.vertex)
       case 'deleteProposal':

@@ -36,7 +36,7 @@ export interface Vote extends Ballot, Signed {
   readonly kind: 'vote'
 }
 
-/** An offer has the signature of one leader. A quorum of `prepare` is a lock. Signers answer a quorum of `precommit`. A quorum of `commit` is final. */
+/** An offer has the signature of one leader. A quorum of `prepare` is a lock. The `commit` of over two thirds of the signers is final. */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'
   readonly vertex: Vertex

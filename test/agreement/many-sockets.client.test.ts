@@ -65,4 +65,9 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
 
   await expect.poll(() => seen.lost > 0 || seen.bytes === SOCKETS * certificate.length, SLOWLY).toBe(true)
   expect(seen.lost).toBe(0)
+
+  // All ask for it again at once, as after a restart.
+  for (const socket of sockets) socket.send(encodeMessage({ kind: 'sync', number: 1 }))
+  await expect.poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY).toBe(true)
+  expect(seen.lost).toBe(0)
 })

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { openAgreement } from '../../client/agreement/index.ts'
+import { type AgreementOptions, openAgreement } from '../../client/agreement/index.ts'
 import { hostOf } from '../../client/core/features/feature-registry.ts'
 import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -22,11 +22,11 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-async function fourMembers() {
+async function fourMembers(options: AgreementOptions = {}) {
   const network = `voters-${++networks}`
-  const open = async () => openAgreement(await openClient(edge.url, { network }))
+  const open = async () => openAgreement(await openClient(edge.url, { network }), options)
   const first = await openClient(edge.url, { network })
-  const [ada, bob] = await Promise.all([openAgreement(first), open(), open(), open()])
+  const [ada, bob] = await Promise.all([openAgreement(first, options), open(), open(), open()])
   await expect.poll(() => ada.members.length, SLOWLY).toBe(4)
   return { network, open, first, ada, bob }
 }
@@ -59,6 +59,7 @@ it('checkpoint: a newcomer gets the newest decision for each key, skips the earl
   await open()
   await expect.poll(() => ada.members.length, SLOWLY).toBe(5)
   const last = await ada.propose('key 1', 'newest')
+  expect(await codeOf(ada.propose('supernodes', [], { timeoutMs: 500 }))).toBe('timeout')
 
   const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
@@ -80,7 +81,7 @@ it('checkpoint: a newcomer gets the newest decision for each key, skips the earl
 it("supernodes: a network's decision reaches the topologies of its clients", {
   timeout: 120_000,
 }, async () => {
-  const { first, ada, bob } = await fourMembers()
+  const { first, ada, bob } = await fourMembers({ approve: () => true })
   await expect.poll(() => bob.members.length, SLOWLY).toBe(4)
   await expect(ada.propose('supernodes', ['bob'])).rejects.toThrow(/array of peer ids/)
   await bob.propose('supernodes', [first.id])

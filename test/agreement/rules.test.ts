@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
+import { LogMachine, type OfferRecord } from '../../protocol/agreement/log/machine.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
 import { mayAgree, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -242,4 +243,34 @@ it('large agreement: a member from which the edge hides a decision gets it from 
   expect(victim.machine?.decisions).toHaveLength(0)
   world.queue.runUntil(() => false, 60_000)
   expect(victim.machine?.decisions).toHaveLength(1)
+})
+
+it('member of a large agreement: opens only the vertices that the edge sends', () => {
+  const { world, peer, first, second } = lonelyMember(70)
+  world.give(peer, { kind: 'message', from: first.proposer, message: { kind: 'proposal', vertex: first } })
+  world.give(peer, {
+    kind: 'message',
+    from: first.proposer,
+    message: certificateOf('offer', 0, second, first.proposer),
+  })
+  expect(peer.machine?.ledger.open.size).toBe(0)
+})
+
+it('log of a large agreement: offers each candidate in turn, though it restarts before each timeout', () => {
+  const members = Array.from({ length: 70 }, (_, at) => `${at}`)
+  const ledger = new Ledger(vertexOf('0', 'founding', ['edge', ...members]))
+  const vertices = ['0', '1', '2'].map((peer) => vertexOf(peer, `key ${peer}`, 1))
+  const approved = vertices.map(({ id }) => id)
+  for (const vertex of vertices) ledger.add(vertex)
+  const offers: OfferRecord[] = []
+  for (let round = 0; round < 6; round++) {
+    const log = new LogMachine(ledger, offers.at(-1))
+    for (const from of members)
+      for (const effect of log.receive(
+        { kind: 'message', from, message: { kind: 'status', number: 1, round, approved } },
+        round * 60_000,
+      ))
+        if (effect.kind === 'storeOffer') offers.push(effect.record)
+  }
+  expect(offers.map(({ ballot }) => ballot.vertex)).toEqual([...approved, ...approved])
 })

@@ -162,6 +162,8 @@ export function votedNumber(bytes: Uint8Array): number | undefined {
   return kind === 'certificate' && phase === 'offer' ? undefined : number
 }
 
+export const isSync = (bytes: Uint8Array): boolean => bytes[0] === KINDS.indexOf('sync')
+
 /** Throws a WireError if the bytes are no message. */
 export async function decodeMessage(hash: Hash, bytes: Uint8Array): Promise<Message> {
   const reader = new Reader(bytes)

@@ -19,6 +19,8 @@ import {
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
+  /** Earlier offers that lost. If the edge forgot them, they could take turns for ever. */
+  readonly lost: readonly string[]
 }
 
 export interface LogInput {
@@ -32,7 +34,8 @@ export type LogEffect =
   | { readonly kind: 'broadcast'; readonly message: Message }
   /** A large agreement's lock is kept for the members that did not approve its vertex. */
   | { readonly kind: 'storeLock'; readonly certificate: Certificate }
-  | { readonly kind: 'sendLock'; readonly to: string }
+  /** Answer the sender with the stored lock. */
+  | { readonly kind: 'sendLock' }
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly vertex: Vertex }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
@@ -54,10 +57,11 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   /** The certificate that members answer with a commit: a lock, or in a large agreement the precommits. */
   #toCommit: Certificate | undefined
   /** Offers that lost. Their approvals may be false, so the edge leaves them to the members, or offers them last. */
-  readonly #lost = new Set<string>()
+  readonly #lost: Set<string>
 
   constructor(ledger: Ledger, offered: OfferRecord | undefined) {
     this.ledger = ledger
+    this.#lost = new Set(offered?.lost?.filter((id) => ledger.open.has(id)))
     this.#offered = offered?.ballot.number === ledger.number ? offered : undefined
   }
 
@@ -97,11 +101,12 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     if (!this.ledger.epoch.isLarge) return
     const { ballot, atMs } = this.#offered
     if (ballot.round === FINAL_ROUND) {
-      if (round > FINAL_ROUND && this.#toCommit === undefined)
-        this.#effects.push({ kind: 'sendLock', to: from })
+      if (round > FINAL_ROUND && this.#toCommit === undefined) this.#effects.push({ kind: 'sendLock' })
       return
     }
-    const timeoutMs = Math.min(LEADER_TIMEOUT_MS * (ballot.round + 1), LEADER_TIMEOUT_MAX_MS)
+    // A vertex gets more time only when it is offered again, so each false one costs a single short timeout.
+    const factor = this.#lost.has(ballot.vertex) ? ballot.round + 1 : 1
+    const timeoutMs = Math.min(LEADER_TIMEOUT_MS * factor, LEADER_TIMEOUT_MAX_MS)
     const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs
     if (isOverdue) {
       this.#lost.delete(ballot.vertex)
@@ -121,7 +126,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #makeOffer(round: number, vertex: string | undefined, atMs: number): void {
     if (vertex === undefined) return
     const ballot = { phase: 'offer', number: this.ledger.number, round, vertex } as const
-    this.#offered = { ballot, atMs }
+    this.#offered = { ballot, atMs, lost: [...this.#lost] }
     this.#tally = new Tally()
     this.#effects.push({ kind: 'storeOffer', record: this.#offered }, { kind: 'vote', ballot })
   }

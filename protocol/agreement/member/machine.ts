@@ -106,8 +106,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
     if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
+    // Only the edge opens the vertices of a large agreement. Over links, a proposer could withdraw one from just some members.
+    const mayOpen = from === EDGE || !ledger.epoch.isLarge
     if (message.kind === 'proposal') {
-      if (from === message.vertex.proposer && ledger.epoch.has(from) && !ledger.epoch.isLarge) this.#stall()
+      if (!mayOpen) return
+      if (from === message.vertex.proposer && ledger.epoch.has(from)) this.#stall()
       return this.#open(message.vertex, nowMs)
     }
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
@@ -120,7 +123,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         ? this.#help(from, message.number, nowMs)
         : undefined
     if (isDecision) return this.#decide(from, message, nowMs)
-    if (isOffer) this.#open(message.vertex, nowMs)
+    if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
     if (message.kind !== 'status' || ledger.epoch.has(from)) this.#giveToVoting(from, message, nowMs)
   }
 

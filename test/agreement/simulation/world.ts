@@ -224,7 +224,7 @@ export class World {
         for (const { id } of this.peers)
           if (this.#isFor(id, effect.message)) this.send(EDGE, id, effect.message)
       } else if (effect.kind === 'storeLock') this.#lock = effect.certificate
-      else if (effect.kind === 'sendLock') this.send(EDGE, effect.to, this.#lock as Certificate)
+      else if (effect.kind === 'sendLock') this.send(EDGE, from, this.#lock as Certificate)
       else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
       else if (effect.kind === 'vote') this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
     }
