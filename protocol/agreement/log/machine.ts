@@ -19,7 +19,7 @@ import {
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
-  /** Earlier offers that lost. If the edge forgot them, they could take turns for ever. */
+  /** Earlier offers that lost. If the edge forgot them, they could take turns without end. */
   readonly lost: readonly string[]
 }
 
