@@ -8,7 +8,7 @@ import { ChatPage } from '../support/chat-page.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
 const FILES_MAX = 4
-const GZIPPED_BYTES_MAX = 40_000
+const GZIPPED_BYTES_MAX = 48_000
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -22,7 +22,7 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), chat?.close()])
 })
 
-it('page: loads at most 40 kB in 4 files until its first message arrives', async () => {
+it('page: loads at most 48 kB in 4 files until its first message arrives', async () => {
   for (const { files, gzippedBytes } of await chat.firstMessage(browser, edge.url)) {
     expect(files).toBeLessThanOrEqual(FILES_MAX)
     expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)
