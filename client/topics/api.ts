@@ -29,6 +29,13 @@ export interface Topic<Message = unknown> extends Closable {
 export interface TopicEvents<Message> {
   /** Each message comes once. One that neighbours repaired may come after later ones. */
   message(message: Message, info: TopicMessageInfo): void
+  /**
+   * Messages may have been lost to this subscriber, for example during a long outage. Reload whatever state you derive from them.
+   *
+   * @example
+   * scores.on('missed', async () => show(await fetchScores()))
+   */
+  missed(): void
   size(size: number): void
   /** `error` says why the edge closed the topic. */
   state(state: Topic['state'], error?: WaypostError): void

@@ -14,7 +14,7 @@ export interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'se
 
 export class TopicHandle {
   readonly api: Topic
-  readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'size', 'state'])
+  readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
   readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
   #isClosed = false
 
