@@ -1,6 +1,7 @@
 // One link that an application or a feature holds until it releases it.
 
 import type { FeatureHost } from '../core/features/feature-host.ts'
+import { nowMs, setAlarm } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'
 import type { Pool } from './pool.ts'
 import type { Traffic } from './traffic.ts'
@@ -24,7 +25,7 @@ export function holdLink(
       if (next !== 'failed') return
       // The pool waits before the next attempt. A tab that the client has forgotten never comes back.
       if (host.links.of(peer) === undefined) release()
-      else holder.hold(peer)
+      else setAlarm(nowMs(), () => holder.hold(peer)) // Not at once, so that other events get their turn.
     },
     leastUseful: () => undefined,
   })

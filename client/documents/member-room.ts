@@ -5,6 +5,7 @@ import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { openHolder } from '../connections/index.ts'
 import type { Waypost } from '../core/api/types.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
+import { nowMs, setAlarm } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'
 import type { Replica } from './replica.ts'
 
@@ -21,8 +22,10 @@ export async function joinMemberRoom(
   const members = new Map<string, Tab>()
   const hold = (tab: Tab): unknown => holder.hold(tab, () => room.connect(tab))
   const holder = await openHolder(waypost, {
-    changed: (tab, state) =>
-      state === 'failed' && members.has(tab.connectionId) && Promise.resolve(tab).then(hold),
+    changed: (tab, state) => {
+      // A timer, unlike a microtask, lets the frames arrive that would end the link's silence.
+      if (state === 'failed') setAlarm(nowMs(), () => members.has(tab.connectionId) && hold(tab))
+    },
     leastUseful: ([oldest]) => oldest,
   })
   const room = hostOf(waypost, 'documents').links.joinRoom({

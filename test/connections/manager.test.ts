@@ -42,6 +42,11 @@ class Pool {
     this.give(holder === undefined ? { kind: 'wake' } : { kind: 'hold', holder, peer })
   }
 
+  /** Lets time pass without waking the manager, as when the device sleeps. */
+  sleep(seconds: number): void {
+    this.#nowMs += seconds * 1_000
+  }
+
   /** Returns the effects since the last call. */
   run(seconds = 0): string[] {
     const endMs = this.#nowMs + seconds * 1_000
@@ -113,6 +118,31 @@ describe('pool: faults', () => {
     expect(pool.run(7).slice(2)).toEqual(['5 mesh suspected a', '5 mesh suspected b'])
     pool.silent.delete('b')
     expect(pool.run(60)).toEqual(['8 mesh up b', '15 close a', '15 mesh failed a'])
+  })
+
+  it('pool: after a sleep, reports each silent link in use once, although its holder holds it again', () => {
+    const pool = new Pool()
+    for (const peer of 'ab') {
+      pool.open(peer, 'document', true)
+      pool.silent.add(peer)
+    }
+    pool.run()
+    pool.sleep(20)
+    pool.give({ kind: 'wake' })
+    expect(pool.run()).toEqual(['20 document failed a', '20 document failed b'])
+    pool.hold('document', 'a', 'b')
+    expect(pool.run(2)).toEqual([])
+    pool.silent.clear()
+    expect(pool.run(2)).toEqual(['23 document up a', '23 document up b'])
+  })
+
+  it('pool: fails a link in use that stays silent again after the timeout of an attempt', () => {
+    const pool = new Pool({ connectTimeoutMs: 10_000 })
+    pool.open('a', 'document', true)
+    pool.silent.add('a')
+    expect(pool.run(15)).toContain('15 document failed a')
+    pool.hold('document', 'a')
+    expect(pool.run(12)).toEqual(['25 document failed a'])
   })
 
   it('pool: reports a closed link at once', () => {

@@ -5,6 +5,7 @@
 // 1. A link that the application uses is never closed.
 // 2. A hold ends with the holder's `release`, or with one `failed`.
 // 3. A peer is not connected again before its backoff has passed.
+// 4. One silence fails a link once. A holder may answer `failed` with a new hold, and no loop follows.
 
 import type { Machine } from '../../core/machine-interface.ts'
 import { Backoff } from '../backoff.ts'
@@ -110,12 +111,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #check(entry: Entry, report: LinkReport | undefined): void {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
-    if (report?.isUp === true) {
-      entry.sinceMs = report.heardAtMs
-      const silentMs = this.#nowMs - report.heardAtMs
-      if (silentMs >= failMs) return this.#fail(entry)
+    const silentMs = report?.isUp === true ? this.#nowMs - report.heardAtMs : NEVER
+    // A failed link that the application uses stays open, and is reported again with its old silence. Until the peer is heard, that
+    // link is only an attempt, with an attempt's timeout.
+    if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
-      if (!isOpen(entry.state) && state === 'suspected') return
+      entry.sinceMs = report.heardAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
       if (state !== entry.state) this.#tell(entry, state)
       entry.state = state
