@@ -1,5 +1,12 @@
-// Runs machines in a page: gives them inputs one after another, performs their effects, and wakes them when they ask. Also the clock and
-// the alarms for that.
+// Runs state machines in a page or a process: gives them inputs one after another, performs their effects, and wakes them when they ask.
+// It also holds the client's two clocks and their alarms.
+//
+// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It ignores the date of the device. On
+//   some platforms it stands still while the device sleeps, and on others it keeps running.
+// - `wallClockMs` is the date of the device. Use it for timestamps that are stored or sent, and for things that expire even while the device
+//   sleeps. It may be wrong, and it may jump in either direction.
+//
+// Never compare a reading of one clock with a reading of the other. `watchClock` reports when the device has slept or its date was changed.
 
 import type { Machine } from '../../protocol/core/machine-interface.ts'
 
@@ -87,15 +94,23 @@ export function oncePerMicrotask(end: () => void): () => void {
   }
 }
 
-let aheadMs = 0
-let lastMs = 0
+// Starting from the date keeps the clock far from zero, which machines use for "long ago".
+let monotonicMs = Date.now()
+let lastReadingMs = performance.now()
 
-/** The clock on the wall, except that it never goes back. Otherwise a device that is set back an hour would wait that long. */
+/** Monotonic time in whole milliseconds. Only the difference between two readings in the same page or process has a meaning. */
 export function nowMs(): number {
-  const wallMs = Date.now() + aheadMs
-  if (wallMs < lastMs) aheadMs += lastMs - wallMs
-  lastMs = Math.max(lastMs, wallMs)
-  return lastMs
+  const readingMs = performance.now()
+  // Adding up the steps keeps the clock monotonic even when a test replaces `performance`.
+  monotonicMs += Math.max(0, readingMs - lastReadingMs)
+  lastReadingMs = readingMs
+  // The extra microsecond makes up for the error that the additions accumulate.
+  return Math.floor(monotonicMs + 0.001)
+}
+
+/** The date of the device, in milliseconds since 1970. */
+export function wallClockMs(): number {
+  return Date.now()
 }
 
 /** The longest time that a timer can wait. */
@@ -108,7 +123,7 @@ interface PendingAlarm extends Alarm {
 const pending = new Set<PendingAlarm>()
 let isWatching = false
 
-/** Rings in hidden pages too. */
+/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, it is not slowed down in a hidden page. */
 export function setAlarm(atMs: number, ring: () => void): Alarm {
   const cancel = () => {
     clearTimeout(timer)
@@ -141,8 +156,77 @@ function tickIfHidden(): void {
 
 /** Returns false if no alarm is left. */
 function ringDue(): boolean {
+  checkClock()
   for (const alarm of [...pending]) if (alarm.atMs <= nowMs() && pending.has(alarm)) fire(alarm)
   return pending.size > 0
 }
 
+/** For each pending wall-clock alarm, the function that sets its timer again. */
+const wallAlarms = new Set<() => void>()
+
+/** Calls `ring` when `wallClockMs` reaches `atMs`. While a client is open, that includes reaching it during sleep or by a jump. */
+export function setWallAlarm(atMs: number, ring: () => void): Alarm {
+  let alarm: Alarm | undefined
+  const cancel = () => {
+    alarm?.cancel()
+    wallAlarms.delete(arm)
+  }
+  const arm = () => {
+    alarm?.cancel()
+    alarm = setAlarm(nowMs() + atMs - wallClockMs(), () => {
+      if (wallClockMs() < atMs) return arm()
+      cancel()
+      ring()
+    })
+  }
+  wallAlarms.add(arm)
+  arm()
+  return { atMs, cancel }
+}
+
+/** How often the clocks are compared, and so the longest time until a wake-up is noticed. */
+const CLOCK_CHECK_MS = 2_000
+/** A smaller disagreement between the two clocks is routine time synchronization. */
+const CLOCK_JUMP_MS = 5_000
+/** A longer gap between two checks means that we were suspended. A shorter one may only be a busy event loop. */
+const SUSPENDED_MS = 15_000
+
+const clockWatchers = new Set<() => void>()
+let clockCheck: ReturnType<typeof setInterval> | undefined
+let checkedAtMs = 0
+let checkedAtWallMs = 0
+
+/**
+ * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. Where monotonic time stops during sleep,
+ * a sleep looks exactly like a date that was set forward, so the caller is not told which it was. Returns a function that stops watching.
+ */
+export function watchClock(jumped: () => void): () => void {
+  if (clockWatchers.size === 0) {
+    checkedAtMs = nowMs()
+    checkedAtWallMs = wallClockMs()
+    clockCheck = setInterval(checkClock, CLOCK_CHECK_MS)
+    // In Node, watching must not keep the process alive.
+    ;(clockCheck as { unref?(): void }).unref?.()
+  }
+  clockWatchers.add(jumped)
+  return () => {
+    clockWatchers.delete(jumped)
+    if (clockWatchers.size === 0) clearInterval(clockCheck)
+  }
+}
+
+function checkClock(): void {
+  const elapsedMs = nowMs() - checkedAtMs
+  const wallElapsedMs = wallClockMs() - checkedAtWallMs
+  checkedAtMs += elapsedMs
+  checkedAtWallMs += wallElapsedMs
+  if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
+  for (const arm of wallAlarms) arm()
+  for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
+}
+
+/** Monotonic time, on which machines run unless they are given another. */
 export const REAL_TIME: Time = { nowMs, setAlarm }
+
+/** For machines whose deadlines are dates. Their waits get longer or shorter when the date of the device is changed. */
+export const WALL_TIME: Time = { nowMs: wallClockMs, setAlarm: setWallAlarm }

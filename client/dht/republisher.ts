@@ -1,6 +1,6 @@
 // Publishes entries again before they expire, while the client is open.
 
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type Alarm, setWallAlarm, wallClockMs } from '../core/machine-runner.ts'
 
 /** Time until a failed attempt is repeated. A quarter of the entry's lifetime is left then. */
 const RETRY_MS = 60_000
@@ -35,13 +35,13 @@ export class Republisher {
   #rearm(): void {
     this.#alarm?.cancel()
     const atMs = Math.min(...[...this.#all.values()].map((renewal) => renewal.atMs))
-    this.#alarm = Number.isFinite(atMs) ? setAlarm(atMs, () => void this.#ring()) : undefined
+    this.#alarm = Number.isFinite(atMs) ? setWallAlarm(atMs, () => void this.#ring()) : undefined
   }
 
   async #ring(): Promise<void> {
     for (const [name, renewal] of this.#all) {
-      if (renewal.atMs > nowMs()) continue
-      renewal.atMs = nowMs() + RETRY_MS
+      if (renewal.atMs > wallClockMs()) continue
+      renewal.atMs = wallClockMs() + RETRY_MS
       const nextMs = await renewal.publish().catch(() => renewal.atMs)
       if (this.#all.get(name) !== renewal) continue
       if (nextMs === undefined) this.#all.delete(name)

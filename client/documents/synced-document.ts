@@ -10,7 +10,7 @@ import { ROLES } from '../../protocol/documents/entry.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Limits } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs } from '../core/machine-runner.ts'
+import { wallClockMs } from '../core/machine-runner.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
 import { formatLink, parseLink } from './document-link.ts'
@@ -129,7 +129,7 @@ export class SyncedDocument implements SharedDocument {
     const { suite } = this.#host
     const seed = suite.random(32)
     const guest = await memberKeys(suite, seed)
-    await this.#change('invite', () => this.#replica.membership.invite(guest, role, nowMs()), options)
+    await this.#change('invite', () => this.#replica.membership.invite(guest, role, wallClockMs()), options)
     return formatLink({ id: this.#id, seed })
   }
 
@@ -143,7 +143,7 @@ export class SyncedDocument implements SharedDocument {
     const id = seed ? (await memberKeys(suite, seed)).id : parsePeerId(peerOrLink)
     let isFound = false
     const build = async () => {
-      const entry = await membership.remove(id, nowMs())
+      const entry = await membership.remove(id, wallClockMs())
       isFound ||= entry !== undefined
       if (isFound) return entry
       throw new WaypostError('not-found', 'remove: this is no member and no unused link', {

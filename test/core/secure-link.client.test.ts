@@ -48,7 +48,7 @@ describe('encryption of a link', () => {
   })
 
   it('old keys: are erased in time, even if no more records arrive', async () => {
-    vi.useFakeTimers({ toFake: ['Date', 'setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
+    vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
     const { alice, bob } = await connected()
     alice.link.transmit('relay', 'control', [frame('one')])
     await expect.poll(() => bob.frames.length).toBe(1)

@@ -1,6 +1,6 @@
 // A clock for a whole process that runs at normal speed, and can jump ahead. Timers that are due after a jump fire at once.
 
-const real = { now: Date.now, setTimeout, clearTimeout }
+const real = { now: Date.now, monotonicNow: performance.now.bind(performance), setTimeout, clearTimeout }
 const pending = new Set<Timer>()
 let aheadMs = 0
 
@@ -48,6 +48,7 @@ export function installClock(): void {
   const clear = (timer: Timer | NodeJS.Timeout) =>
     timer instanceof Timer ? timer.clear() : real.clearTimeout(timer)
   Date.now = () => real.now() + aheadMs
+  performance.now = () => real.monotonicNow() + aheadMs
   Object.assign(globalThis, {
     setTimeout: starter(false),
     setInterval: starter(true),

@@ -1,8 +1,11 @@
 // Tells when the network of the device changed, or when it woke up. Then sockets may be dead.
 
-/** Returns a function that stops watching. Does nothing in Node, which has no such events. */
+import { watchClock } from '../machine-runner.ts'
+
+/** Returns a function that stops watching. Node has no events for the network, so there it reports only wake-ups. */
 export function watchNetwork(changed: () => void): () => void {
-  if (typeof window === 'undefined') return () => {}
+  const stopWatchingClock = watchClock(changed)
+  if (typeof window === 'undefined') return stopWatchingClock
   const visible = () => {
     if (!document.hidden) changed()
   }
@@ -14,5 +17,8 @@ export function watchNetwork(changed: () => void): () => void {
   document.addEventListener('resume', changed, until)
   document.addEventListener('visibilitychange', visible, until)
   connection?.addEventListener('change', changed, until)
-  return () => watching.abort()
+  return () => {
+    watching.abort()
+    stopWatchingClock()
+  }
 }

@@ -20,7 +20,7 @@ import {
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 import { watchNetwork } from '../edge/network-change.ts'
-import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'
+import { type Alarm, setWallAlarm, wallClockMs } from '../machine-runner.ts'
 import type { TurnStatus } from '../types.ts'
 
 export interface IceSource {
@@ -98,7 +98,7 @@ export class IceServers {
     const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
     return {
       state: this.#good ? 'held' : this.#asking === undefined ? failed : 'asking',
-      expiresInMs: this.#good ? Math.max(0, (this.#held?.untilMs ?? 0) - nowMs()) : undefined,
+      expiresInMs: this.#good ? Math.max(0, (this.#held?.untilMs ?? 0) - wallClockMs()) : undefined,
       given: this.#given,
       failures: this.#failures,
     }
@@ -111,7 +111,7 @@ export class IceServers {
     if (edges.current.info === undefined)
       return this.#awaited(this.askEdge().then(() => edges.current.info && this.ready(purpose)))
     if (!(purpose === 'link' ? this.hasTurnForLinks : this.#wanted)) return undefined
-    if (nowMs() >= this.#askAtMs) this.#ask()
+    if (wallClockMs() >= this.#askAtMs) this.#ask()
     return this.#good || this.#asking === undefined ? undefined : this.#awaited(this.#asking)
   }
 
@@ -150,7 +150,7 @@ export class IceServers {
   }
 
   get #good(): boolean {
-    return this.#held !== undefined && nowMs() < this.#held.untilMs
+    return this.#held !== undefined && wallClockMs() < this.#held.untilMs
   }
 
   #networkChanged(): void {
@@ -167,7 +167,7 @@ export class IceServers {
     if (this.#connections.size === 0 || this.#asking !== undefined) return
     if ((this.#held === undefined && this.#failedInARow === 0) || this.#askAtMs === Number.POSITIVE_INFINITY)
       return
-    this.#alarm = setAlarm(this.#askAtMs, () => {
+    this.#alarm = setWallAlarm(this.#askAtMs, () => {
       this.#alarm = undefined
       this.#ask()
     })
@@ -197,7 +197,7 @@ export class IceServers {
     }
     this.#failures++
     const backoffMs = Math.min(TURN_FAILED_RETRY_MAX_MS, TURN_FAILED_RETRY_MS * 2 ** this.#failedInARow++)
-    this.#askAtMs = nowMs() + Math.max(retryAfterMs, backoffMs * (0.5 + Math.random() / 2))
+    this.#askAtMs = wallClockMs() + Math.max(retryAfterMs, backoffMs * (0.5 + Math.random() / 2))
     return 'failed'
   }
 
@@ -207,8 +207,12 @@ export class IceServers {
     const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
     if (servers === undefined || typeof lifetimeMs !== 'number' || !(lifetimeMs > 0)) return false
     const share = TURN_RENEW_AT + (Math.random() * 2 - 1) * TURN_RENEW_SPREAD
-    this.#held = { servers, turnServers: parseTurnServers(body?.turnServers), untilMs: nowMs() + lifetimeMs }
-    this.#askAtMs = nowMs() + lifetimeMs * share
+    this.#held = {
+      servers,
+      turnServers: parseTurnServers(body?.turnServers),
+      untilMs: wallClockMs() + lifetimeMs,
+    }
+    this.#askAtMs = wallClockMs() + lifetimeMs * share
     this.#given++
     this.#failedInARow = 0
     return true
