@@ -16,6 +16,7 @@ export type {
   IncomingFile,
   JoinOptions,
   KeptIdentity,
+  MailOptions,
   MailReceipt,
   MessageInfo,
   On,

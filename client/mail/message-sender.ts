@@ -26,7 +26,7 @@ interface Sending {
 }
 
 const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = {
-  timeout: ['timeout', 'neither the peer nor its mailbox could be reached in time'],
+  timeout: ['timeout', 'the message expired (`ttlMs`) before the peer or its mailbox could be reached'],
   'no-mailbox': ['peer-unreachable', 'the peer is in no room with this client, and has no mailbox'],
   full: ['mailbox-full', "the peer's mailbox is full for messages of this priority"],
   refused: ['not-allowed', "the peer's mailbox refuses messages of this client"],

@@ -46,11 +46,13 @@ export class WaypostError extends Error {
   /** Says what to do. The message ends with it. */
   readonly hint: string
   readonly retryAfterMs: number | undefined
+  /** Set when mail times out: the `id` that later `receipt` events for the message will have. */
+  readonly messageId: string | undefined
 
   constructor(
     code: ErrorCode,
     problem: string,
-    options: { cause?: unknown; retryAfterMs?: number; hint?: string } = {},
+    options: { cause?: unknown; retryAfterMs?: number; hint?: string; messageId?: string } = {},
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(`${problem}. ${hint}`, options)
@@ -58,5 +60,6 @@ export class WaypostError extends Error {
     this.code = code
     this.hint = hint
     this.retryAfterMs = retryAfterMs
+    this.messageId = options.messageId
   }
 }

@@ -4,16 +4,18 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { openParts } from '../../client/core/client-parts.ts'
 import { WaypostClient } from '../../client/core/waypost.ts'
 import { openMail } from '../../client/mail/index.ts'
+import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { hasMailbox, type MailPeer, openMailPeer } from './clients.ts'
 
 const KIB = 1024
+const DAY_MS = 24 * 3_600_000
 
 let edge: LocalEdge
 let directory = ''
@@ -25,6 +27,7 @@ afterAll(() => edge?.stop())
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'waypost-mail-'))
 })
+afterEach(() => vi.restoreAllMocks())
 afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
 const as = (identity: string) => ({ identity, directory })
@@ -135,6 +138,33 @@ describe('mail', () => {
       hint: expect.stringContaining('identity'),
     })
     expect(reportOf(carol).mail).toBeUndefined()
+  })
+
+  it('mail: ttlMs sets how long the mailbox keeps a message, and timeoutMs does not', async () => {
+    const to = await awayPeer('bob')
+    const alice = await open('alice')
+    const puts = vi.spyOn(MailboxApi.prototype, 'put')
+    await alice.mail.send('for a week', { to, timeoutMs: 60_000 })
+    await alice.mail.send('for a month', { to, ttlMs: 30 * DAY_MS })
+    const days = puts.mock.calls.map(([, { ttlS }]) => Math.round((ttlS * 1_000) / DAY_MS))
+    expect(days).toEqual([7, 30])
+    await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
+  })
+
+  it('mail: a message whose send() timed out is still delivered, and its receipt has the id of the error', async () => {
+    const to = await awayPeer('bob')
+    const alice = await open('alice')
+    const error = await alice.mail.send('late', { to, timeoutMs: 1 }).catch((error) => error)
+    expect(error.code).toBe('timeout')
+    const bob = await open('bob')
+    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id: error.messageId, to, state: 'read' })
+    expect(bob.messages()).toEqual(['late'])
+  })
+
+  it('mail: a message that fails after its send() timed out gets a failed receipt', async () => {
+    const [alice, carol] = [await open('alice'), await openClient(edge.url)]
+    const error = await alice.mail.send('hello', { to: carol.id, timeoutMs: 1 }).catch((error) => error)
+    await expect.poll(() => alice.receipts).toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
   })
 
   it('mail: an aborted message does not arrive', async () => {

@@ -6,7 +6,7 @@ import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/negotiation/limits.ts
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
-import { checkChoice, checkOptions } from '../options.ts'
+import { checkChoice, checkDuration, checkOptions } from '../options.ts'
 import type { Tab } from '../types.ts'
 import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
 import { isThenable, Listeners } from './listeners.ts'
@@ -17,6 +17,7 @@ import type {
   ChannelEvents,
   ChannelOptions,
   Limits,
+  MailOptions,
   MailReceipt,
   Receipt,
   RoomChannel,
@@ -41,6 +42,8 @@ const WAITING_BYTES_MAX = 16 * 2 ** 20
 const WAITING_STREAMS_MAX = 16
 /** Channels of one room. Peers may write to any name, so above this, messages for further names are dropped. */
 const CHANNELS_MAX = 1_000
+/** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
+const TTL_MAX_MS = 30 * 24 * 3_600_000
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 
 /**
@@ -161,7 +164,7 @@ export class Channels<From> {
     message: unknown,
     options: SendOptions & { readonly to?: To } = {},
   ): Promise<Receipt> {
-    checkSendOptions('send', options)
+    checkSendOptions('send', options, this.#owner.room === '' ? ['ttlMs'] : [])
     this.#owner.checkRight(options.to)
     const id = newMessageId(!(options.to as Partial<Tab> | undefined)?.connectionId)
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
@@ -299,8 +302,9 @@ function newMessageId(isForAllTabs: boolean): Uint8Array {
   return id
 }
 
-function checkSendOptions(what: string, options: SendOptions): void {
-  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable'])
+function checkSendOptions(what: string, options: MailOptions, more: readonly string[] = []): void {
+  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
+  checkDuration(`${what}: ttlMs`, options.ttlMs, TTL_MAX_MS)
   checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
   const { signal } = options
   if (signal?.aborted) throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })

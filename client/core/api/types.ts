@@ -197,6 +197,17 @@ export interface SendOptions extends Limits {
   readonly reliable?: boolean
 }
 
+export interface MailOptions extends SendOptions {
+  /**
+   * How long the message may wait for an offline peer, first in our outbox and then in the peer's mailbox. It is independent of
+   * `timeoutMs`, which limits only how long `send()` waits. Default: 7 days. Maximum: 30 days.
+   *
+   * @example
+   * await mail.send('Lunch at noon?', { to: bob, ttlMs: 3_600_000 })
+   */
+  readonly ttlMs?: number
+}
+
 export interface Receipt {
   readonly id: string
   readonly via: Via
@@ -241,7 +252,7 @@ export interface IncomingFile {
 
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /** Resolves when the peer, or its mailbox, has the message. */
-  send(message: Message, options: SendOptions & { readonly to: To }): Promise<Receipt>
+  send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt>
   /** Resolves with what a listener of the peer returns. */
   request(message: Message, options: SendOptions & { readonly to: To }): Promise<Reply>
   open(options: Limits & { readonly to: To }): Promise<ByteStream>
