@@ -1,12 +1,13 @@
 // Runs state machines in a page or a process: gives them inputs one after another, performs their effects, and wakes them when they ask.
-// It also holds the client's two clocks and their alarms.
+// It also holds the client's clocks and their alarms.
 //
 // - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It ignores the date of the device. On
 //   some platforms it stands still while the device sleeps, and on others it keeps running.
-// - `wallClockMs` is the date of the device. Use it for timestamps that are stored or sent, and for things that expire even while the device
-//   sleeps. It may be wrong, and it may jump in either direction.
+// - `leaseClockMs` also counts sleep. Use it to renew something that another machine lets expire, such as TURN credentials.
+// - `wallClockMs` is the date of the device. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
+//   Features that sign or verify dates use `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
-// Never compare a reading of one clock with a reading of the other. `watchClock` reports when the device has slept or its date was changed.
+// Never compare readings of different clocks. `watchClock` reports when the device has slept or its date was changed.
 
 import type { Machine } from '../../protocol/core/machine-interface.ts'
 
@@ -113,6 +114,26 @@ export function wallClockMs(): number {
   return Date.now()
 }
 
+/** A smaller disagreement between the date and monotonic time is routine time synchronization. */
+const CLOCK_JUMP_MS = 5_000
+
+let sleptMs = 0
+let dateAheadMs = 0
+
+/**
+ * Monotonic time plus the time that the device has slept. A date that is set forward cannot be told from a sleep and counts as one, so a
+ * lease may be renewed early, but never late.
+ */
+export function leaseClockMs(): number {
+  const atMs = nowMs()
+  const jumpMs = wallClockMs() - atMs - dateAheadMs
+  if (Math.abs(jumpMs) >= CLOCK_JUMP_MS) {
+    dateAheadMs += jumpMs
+    sleptMs += Math.max(0, jumpMs)
+  }
+  return atMs + sleptMs
+}
+
 /** The longest time that a timer can wait. */
 const TIMER_MAX_MS = 2 ** 31 - 1
 
@@ -161,33 +182,34 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** For each pending wall-clock alarm, the function that sets its timer again. */
-const wallAlarms = new Set<() => void>()
+/** For each pending alarm on a clock that can jump, the function that sets its timer again. */
+const jumpingAlarms = new Set<() => void>()
 
-/** Calls `ring` when `wallClockMs` reaches `atMs`. While a client is open, that includes reaching it during sleep or by a jump. */
-export function setWallAlarm(atMs: number, ring: () => void): Alarm {
-  let alarm: Alarm | undefined
-  const cancel = () => {
-    alarm?.cancel()
-    wallAlarms.delete(arm)
+/** Returns alarms for such a clock. While a client is open, they also ring if their time is reached during sleep or by a jump. */
+function timeOf(clockMs: () => number): Time {
+  const setJumpingAlarm = (atMs: number, ring: () => void): Alarm => {
+    let alarm: Alarm | undefined
+    const cancel = () => {
+      alarm?.cancel()
+      jumpingAlarms.delete(arm)
+    }
+    const arm = () => {
+      alarm?.cancel()
+      alarm = setAlarm(nowMs() + atMs - clockMs(), () => {
+        if (clockMs() < atMs) return arm()
+        cancel()
+        ring()
+      })
+    }
+    jumpingAlarms.add(arm)
+    arm()
+    return { atMs, cancel }
   }
-  const arm = () => {
-    alarm?.cancel()
-    alarm = setAlarm(nowMs() + atMs - wallClockMs(), () => {
-      if (wallClockMs() < atMs) return arm()
-      cancel()
-      ring()
-    })
-  }
-  wallAlarms.add(arm)
-  arm()
-  return { atMs, cancel }
+  return { nowMs: clockMs, setAlarm: setJumpingAlarm }
 }
 
 /** How often the clocks are compared, and so the longest time until a wake-up is noticed. */
 const CLOCK_CHECK_MS = 2_000
-/** A smaller disagreement between the two clocks is routine time synchronization. */
-const CLOCK_JUMP_MS = 5_000
 /** A longer gap between two checks means that we were suspended. A shorter one may only be a busy event loop. */
 const SUSPENDED_MS = 15_000
 
@@ -221,7 +243,7 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
   if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
-  for (const arm of wallAlarms) arm()
+  for (const arm of jumpingAlarms) arm()
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }
 
@@ -229,4 +251,8 @@ function checkClock(): void {
 export const REAL_TIME: Time = { nowMs, setAlarm }
 
 /** For machines whose deadlines are dates. Their waits get longer or shorter when the date of the device is changed. */
-export const WALL_TIME: Time = { nowMs: wallClockMs, setAlarm: setWallAlarm }
+export const WALL_TIME: Time = timeOf(wallClockMs)
+export const setWallAlarm = WALL_TIME.setAlarm
+
+/** Calls `ring` when `leaseClockMs` reaches `atMs`. */
+export const setLeaseAlarm = timeOf(leaseClockMs).setAlarm

@@ -13,6 +13,7 @@ import { signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import type { SignedKind } from '../../protocol/dht/records/signed-record.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
 import type { DhtDrop, Key, SignedRecord, Verified } from '../../protocol/dht/types.ts'
+import type { EdgeClock } from '../core/edge/edge-clock.ts'
 import type { Published } from './api.ts'
 import type { DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
@@ -34,6 +35,7 @@ export interface PublishedRecord extends Published {
 
 export class Names {
   readonly #suite: Suite
+  readonly #clock: EdgeClock
   readonly #identity: Identity
   readonly #queries: DhtQueries
   readonly #seen: SequenceStore
@@ -43,12 +45,14 @@ export class Names {
 
   constructor(
     suite: Suite,
+    clock: EdgeClock,
     identity: Identity,
     queries: DhtQueries,
     seen: SequenceStore,
     dropped: (reason: DhtDrop) => void,
   ) {
     this.#suite = suite
+    this.#clock = clock
     this.#identity = identity
     this.#queries = queries
     this.#seen = seen
@@ -85,13 +89,13 @@ export class Names {
         salt,
         value,
         sequence,
-        createdMs: Date.now(),
+        createdMs: this.#clock.dateMs(),
         ttlSeconds: Math.ceil(ttlMs / 1_000),
       }
       const record = await signRecord(this.#suite, this.#identity, terms)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
-        this.#seen.newest(record, Date.now())
+        this.#seen.newest(record, this.#clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, endOf(record)), record }
       }
       const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
@@ -114,7 +118,7 @@ export class Names {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
     if (found === undefined) throw lateError('not-found', `the peer has no such ${kind} in the DHT`)
-    const record = this.#seen.newest(found.record, Date.now())
+    const record = this.#seen.newest(found.record, this.#clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#dropped('stale')
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {

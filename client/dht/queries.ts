@@ -25,6 +25,7 @@ import type {
   StoredRecord,
   Verified,
 } from '../../protocol/dht/types.ts'
+import type { EdgeClock } from '../core/edge/edge-clock.ts'
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
 
@@ -55,22 +56,27 @@ type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Valu
 /** Reasons that may be gone soon. */
 const TEMPORARY: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
 
+const EXPIRED_HINT = 'The record is too old or from the future, unless the clock of this device is wrong.'
+
 const NOTHING = { kind: 'nothing' } as const
 
 export class DhtQueries {
   readonly #edge: DhtSource
   readonly #mesh: DhtSource | undefined
   readonly #suite: Suite
+  readonly #clock: EdgeClock
   readonly #dropped: (reason: DhtDrop) => void
 
   constructor(
     sources: { readonly edge: DhtSource; readonly mesh: DhtSource | undefined },
     suite: Suite,
+    clock: EdgeClock,
     dropped: (reason: DhtDrop) => void,
   ) {
     this.#edge = sources.edge
     this.#mesh = sources.mesh
     this.#suite = suite
+    this.#clock = clock
     this.#dropped = dropped
   }
 
@@ -83,7 +89,7 @@ export class DhtQueries {
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') return this.#unexpected()
-      const record = await verifyRecord(this.#suite, answer.bytes, key, Date.now())
+      const record = await verifyRecord(this.#suite, answer.bytes, key, this.#clock.dateMs())
       if (typeof record === 'string') return this.#false(record)
       return { kind: 'found', value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) } }
     }
@@ -118,7 +124,7 @@ export class DhtQueries {
 
   async #checkProviders(answer: DhtAnswer, key: Key, limit: number): Promise<Verdict<readonly Provider[]>> {
     if (answer.kind !== 'providers') return this.#unexpected()
-    const nowMs = Date.now()
+    const nowMs = this.#clock.dateMs()
     const heads = await Promise.all(
       answer.heads.slice(0, limit).map((bytes) => verifyProvidedHead(this.#suite, bytes, nowMs)),
     )
@@ -207,10 +213,12 @@ export class DhtQueries {
 
   #false(why: DhtRefusal): Verdict<never> {
     this.#dropped(dropOf(why))
-    return {
-      kind: 'false',
-      error: lateError('unverified', `the answer does not verify: ${why}`, { cause: why }),
-    }
+    const problem = `the answer does not verify: ${why}`
+    const error =
+      why === 'expired'
+        ? new WaypostError('unverified', problem, { cause: why, hint: EXPIRED_HINT })
+        : lateError('unverified', problem, { cause: why })
+    return { kind: 'false', error }
   }
 }
 
@@ -253,7 +261,11 @@ function isTemporary(reason: unknown): boolean {
 }
 
 function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
-  const options = retryAfterMs > 0 ? { cause: reason, retryAfterMs } : { cause: reason }
+  const options = {
+    cause: reason,
+    ...(retryAfterMs > 0 && { retryAfterMs }),
+    ...(reason === 'expired' && { hint: EXPIRED_HINT }),
+  }
   return { kind: 'refused', error: new WaypostError('not-allowed', `the DHT refused: ${reason}`, options) }
 }
 

@@ -1,6 +1,7 @@
-// Publishes entries again before they expire, while the client is open.
+// Publishes entries again before they expire, while the client is open. All times are dates by the edge's clock.
 
-import { type Alarm, setWallAlarm, wallClockMs } from '../core/machine-runner.ts'
+import type { EdgeClock } from '../core/edge/edge-clock.ts'
+import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
 
 /** Time until a failed attempt is repeated. A quarter of the entry's lifetime is left then. */
 const RETRY_MS = 60_000
@@ -15,6 +16,13 @@ export class Republisher {
   readonly #all = new Map<string, Entry>()
   #alarm: Alarm | undefined
   #closed = false
+  readonly #clock: EdgeClock
+
+  constructor(clock: EdgeClock) {
+    this.#clock = clock
+    // After a sleep, entries may be overdue.
+    clock.onSet(() => this.#rearm())
+  }
 
   set(name: string, atMs: number, publish: () => Promise<number | undefined>): void {
     this.#all.set(name, { atMs, publish })
@@ -35,13 +43,14 @@ export class Republisher {
   #rearm(): void {
     this.#alarm?.cancel()
     const atMs = Math.min(...[...this.#all.values()].map((renewal) => renewal.atMs))
-    this.#alarm = Number.isFinite(atMs) ? setWallAlarm(atMs, () => void this.#ring()) : undefined
+    const inMs = atMs - this.#clock.dateMs()
+    this.#alarm = Number.isFinite(inMs) ? setAlarm(nowMs() + inMs, () => void this.#ring()) : undefined
   }
 
   async #ring(): Promise<void> {
     for (const [name, renewal] of this.#all) {
-      if (renewal.atMs > wallClockMs()) continue
-      renewal.atMs = wallClockMs() + RETRY_MS
+      if (renewal.atMs > this.#clock.dateMs()) continue
+      renewal.atMs = this.#clock.dateMs() + RETRY_MS
       const nextMs = await renewal.publish().catch(() => renewal.atMs)
       if (this.#all.get(name) !== renewal) continue
       if (nextMs === undefined) this.#all.delete(name)

@@ -37,6 +37,8 @@ export interface KeptSocket {
 export interface LogSyncOptions {
   readonly hash: Hash
   readonly time: Time
+  /** Returns the date, by which invitations expire. */
+  dateMs(): number
   readonly schema: number
   readonly membership: Membership
   readonly device: DeviceLog
@@ -266,10 +268,10 @@ export class LogSync {
 
   /** Resolves to true if the roster or the log has changed. The edge then sends a page. */
   async #changeRoster(connection: LogConnection): Promise<boolean> {
-    const { membership, device, time } = this.#options
+    const { membership, device, dateMs } = this.#options
     const append = (entry: LogEntry) => connection.append(entry, undefined, device.position.seq + 1)
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
-    const due = (await membership.join()) ?? (await membership.remove(undefined, time.nowMs()))
+    const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
     if (due !== undefined && isChange(await append(due))) return true
     if (due?.kind === 'join') membership.invitation = undefined
     for (const task of this.rosterTasks) {

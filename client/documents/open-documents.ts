@@ -7,7 +7,7 @@ import { DAY_MS } from '../../protocol/documents/limits.ts'
 import type { Limits, Waypost } from '../core/api/types.ts'
 import type { EdgeAccess } from '../core/edge/edge-access.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
-import { REAL_TIME } from '../core/machine-runner.ts'
+import { REAL_TIME, wallClockMs } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'
 import { FOLDERS } from './device-log.ts'
 import { openLogSocket } from './log-socket.ts'
@@ -91,6 +91,7 @@ export class OpenDocuments {
       storage,
       dropped,
       time: REAL_TIME,
+      dateMs: wallClockMs,
       random: Math.random,
       makeRoom: () => this.#makeRoom(name),
       connect: (listener: SocketListener) => openLogSocket(this.edge, name, listener),

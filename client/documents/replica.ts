@@ -25,6 +25,8 @@ import { applyUpdates, attempt, Coverage, mergeInHalves } from './updates.ts'
 export interface ReplicaPorts {
   readonly suite: Suite
   readonly time: Time
+  /** Returns the date, by which invitations expire. */
+  dateMs(): number
   readonly storage: Storage
   random(): number
   makeRoom(): Promise<boolean>
@@ -99,6 +101,7 @@ export class Replica {
     this.log = new LogSync({
       hash: suite.hash,
       time,
+      dateMs: ports.dateMs,
       schema,
       membership,
       device,

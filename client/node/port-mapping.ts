@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { LEASE_SECONDS, MAPPING_RETRY_MS } from '../../protocol/node/limits.ts'
 import { GATEWAY_PORT, type Lease, NAT_PMP, PCP, PCP_NONCE_BYTES } from '../../protocol/node/port-mapping.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/machine-runner.ts'
 import type { MappingStatus } from './api.ts'
 import { askByUpnp, askGateway, defaultGateway } from './gateway.ts'
 
@@ -17,7 +18,7 @@ export class PortMapping {
   readonly #gateway: string | undefined
   readonly #nonce = randomBytes(PCP_NONCE_BYTES)
   #asking: Promise<void>
-  #timer: ReturnType<typeof setTimeout> | undefined
+  #alarm: Alarm | undefined
   #isClosed = false
 
   constructor(port: number, gateway: string | undefined) {
@@ -33,7 +34,7 @@ export class PortMapping {
   /** Waits for a request that is under way, because it may still make a mapping. */
   async close(): Promise<void> {
     this.#isClosed = true
-    clearTimeout(this.#timer)
+    this.#alarm?.cancel()
     await this.#asking
     if (this.#status.state === 'mapped') await this.#ask(this.#status.protocol, 0).catch(() => {})
     this.#status = { state: 'failed', reason: 'the client is closed' }
@@ -66,9 +67,9 @@ export class PortMapping {
 
   #askAgainIn(ms: number): void {
     if (this.#isClosed) return
-    this.#timer = setTimeout(() => {
+    this.#alarm = setLeaseAlarm(leaseClockMs() + ms, () => {
       this.#asking = this.#map()
-    }, ms).unref()
+    })
   }
 
   /** The gateway is looked up each time, because a laptop changes its network. */

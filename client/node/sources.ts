@@ -3,7 +3,7 @@
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import type { Waypost } from '../core/api/types.ts'
-import { nowMs } from '../core/machine-runner.ts'
+import { leaseClockMs } from '../core/machine-runner.ts'
 import { openDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
@@ -40,10 +40,10 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
   const publish = async (signal: AbortSignal) => {
     await connector.publicHost.refresh()
     const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
-    if (text === published.text && nowMs() < published.renewAtMs) return
+    if (text === published.text && leaseClockMs() < published.renewAtMs) return
     await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
     await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
-    published = { text, renewAtMs: nowMs() + DHT_TTL_MS / 2 }
+    published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
   }
   const addressesOf = async (peer: string, signal: AbortSignal) => {
     const { value } = await dht.resolve(peer, name, { signal })

@@ -5,7 +5,7 @@ import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import type { Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs } from '../core/machine-runner.ts'
+import { leaseClockMs } from '../core/machine-runner.ts'
 import { extendDht, openDht } from '../dht/index.ts'
 import { openDocument } from '../documents/index.ts'
 import type { KeepRequest } from './api.ts'
@@ -114,8 +114,8 @@ export class Keeper {
     const { length } = await dht.get(cid, { provide: true, signal, onProgress }).catch((error) => {
       throw tooLarge.signal.reason ?? error
     })
-    const renewAtMs = nowMs() + CONTENT_RENEW_MS
-    return { isOver: () => nowMs() >= renewAtMs, bytes: () => length, stop: () => dht.forget(cid) }
+    const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
+    return { isOver: () => leaseClockMs() >= renewAtMs, bytes: () => length, stop: () => dht.forget(cid) }
   }
 }
 

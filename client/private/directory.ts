@@ -9,7 +9,7 @@ import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-re
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs, setAlarm, type Time } from '../core/machine-runner.ts'
+import { nowMs, setAlarm, type Time, watchClock } from '../core/machine-runner.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
@@ -60,6 +60,10 @@ export class Directory {
         return new Promise((resolve) => setTimeout(resolve, OPEN_AGAIN_MS))
       })
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
+    // Monotonic time may have stood still during a sleep. If this read fails, the next poll corrects the clock.
+    const stopWatching = watchClock(() => void directory.#read().catch(() => {}))
+    if (closed.aborted) stopWatching()
+    else closed.addEventListener('abort', stopWatching)
     return directory
   }
 

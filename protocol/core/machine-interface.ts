@@ -10,6 +10,12 @@ export interface Machine<Input, Effect> {
   readonly wakeAtMs: number | undefined
 }
 
+/**
+ * Returns the date, in milliseconds since 1970, given the present time of a machine. In a client that time is monotonic, so a machine that
+ * also deals with dates takes this port. Without it, the machine's time is the date, as it is in the simulator.
+ */
+export type DateOf = (nowMs: number) => number
+
 /** Like Math.random: at least 0 and less than 1. Not for secrets. */
 export type Random = () => number
 

@@ -67,19 +67,19 @@ export class Lookups {
   find(host: number, kind: AskKind, key: Key, isThorough: boolean): void {
     const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
     const lookup = this.#begin(host, kind, key, NOTHING, detours)
-    const { held, links, nowMs } = this.#ground
+    const { held, links, nowMs, dateMs } = this.#ground
     if (kind === 'findNode') return lookup.namesNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
-    const record = kind === 'findValue' ? held.record(key, nowMs) : undefined
-    const here = kind === 'getProviders' ? held.providers(key, nowMs) : record === undefined ? [] : [record]
+    const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
+    const here = kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
     for (const item of here) this.#brings(lookup, item)
     if (here.length > 0) lookup.agrees(0, nowMs, this.#patienceMs)
   }
 
   put(host: number | undefined, given: PublicationKind, key: Key, item: Checked): void {
     const lookup = this.#begin(host, PUTS[given], key, item.bytes, MESH_STORE_DETOURS)
-    const { held, links, nowMs } = this.#ground
+    const { held, links, dateMs } = this.#ground
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-    if (isNear && held.put(given, key, item, nowMs)) lookup.keeps(1)
+    if (isNear && held.put(given, key, item, dateMs)) lookup.keeps(1)
   }
 
   publish(given: PublicationKind, key: Key, item: Checked): void {
@@ -95,9 +95,9 @@ export class Lookups {
   }
 
   wakes(): void {
-    const { nowMs, random } = this.#ground
+    const { nowMs, dateMs, random } = this.#ground
     while (this.#publishing < MESH_PUBLISHING_MAX) {
-      const due = this.#published.takeDue(nowMs, random())
+      const due = this.#published.takeDue(nowMs, dateMs, random())
       if (due === undefined) return
       this.put(undefined, due.given, due.key, due.item)
     }

@@ -6,6 +6,7 @@
 // 3. Only verified records are stored, or reported as found.
 // 4. The memory that neighbours can use is bounded: by their number, the requests of each, the verifications, and the record store.
 
+import type { DateOf } from '../core/machine-interface.ts'
 import { NODE_BYTES } from './distance.ts'
 import { Lookups } from './lookups.ts'
 import { isAsk, tryDecodeMesh } from './messages.ts'
@@ -19,10 +20,12 @@ export class MeshNode implements MeshMachine {
   readonly #ground: NodeState
   readonly #carrier: RequestRouter
   readonly #searches: Lookups
+  readonly #dateOf: DateOf | undefined
 
   constructor(config: MeshConfig) {
     const { self, random } = config
     if (self.length !== NODE_BYTES) throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
+    this.#dateOf = config.dateOf
     this.#ground = new NodeState(self, random)
     this.#carrier = new RequestRouter(this.#ground)
     this.#searches = new Lookups(this.#ground, this.#carrier, config)
@@ -44,7 +47,7 @@ export class MeshNode implements MeshMachine {
   }
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
-    this.#ground.begins(nowMs)
+    this.#ground.begins(nowMs, this.#dateOf?.(nowMs) ?? nowMs)
     this.#receive(input)
     this.#searches.settle()
     return this.#ground.effects

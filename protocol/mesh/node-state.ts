@@ -17,6 +17,8 @@ export class NodeState {
   readonly links: MeshLinks
   readonly held: RecordStore
   nowMs = 0
+  /** The date, by which records expire. */
+  dateMs = 0
   #effects: MeshEffect[] = []
   readonly #tasks = new Map<number, Verified>()
   #nextTask = 1
@@ -29,8 +31,9 @@ export class NodeState {
   }
 
   /** Starts a new input. The host has performed the effects of the last one. */
-  begins(nowMs: number): void {
+  begins(nowMs: number, dateMs: number): void {
     this.nowMs = nowMs
+    this.dateMs = dateMs
     this.#effects = []
   }
 

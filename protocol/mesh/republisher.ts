@@ -44,9 +44,9 @@ export class MeshRepublisher {
   }
 
   /** Returns a record that is due, and schedules it again. `chance` varies the time, so that records do not stay due together. */
-  takeDue(nowMs: number, chance: number): MeshPublication | undefined {
+  takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {
-      if (publication.item.expiresAtMs <= nowMs) this.#publications.delete(name)
+      if (publication.item.expiresAtMs <= dateMs) this.#publications.delete(name)
       else if (publication.dueAtMs <= nowMs) {
         publication.dueAtMs = nowMs + MESH_REPUBLISH_MS * (0.75 + chance / 2)
         return publication

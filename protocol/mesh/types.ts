@@ -1,7 +1,7 @@
 // Inputs and effects of the mesh machine.
 
 import type { DropReason } from '../core/drops.ts'
-import type { Machine, Random } from '../core/machine-interface.ts'
+import type { DateOf, Machine, Random } from '../core/machine-interface.ts'
 import type { Key } from '../dht/types.ts'
 import type { NodeId } from './distance.ts'
 
@@ -15,6 +15,8 @@ export interface MeshConfig {
   readonly self: NodeId
   /** Creates the ids of lookups. An attacker that can guess an id can make other nodes refuse the lookup. */
   readonly random: Random
+  /** Records expire by the date. */
+  readonly dateOf?: DateOf
   /** Paths with which a lookup begins, and its maximum. The defaults are MESH_PATHS and MESH_PATHS_MAX. */
   readonly paths?: number
   readonly pathsMax?: number

@@ -46,7 +46,7 @@ describe('pass', () => {
     // Makes the first pass due for renewal at once.
     vi.spyOn(Edge.prototype, 'renewed').mockImplementation(function (this: Edge, pass) {
       renewed.call(this, pass)
-      if (passes.push(pass) === 1) this.renewAtMs = Date.now()
+      if (passes.push(pass) === 1) this.renewAtMs = 0
     })
     const waypost = await openClient(edge.url)
     const room = await waypost.join(newRoom())

@@ -1,9 +1,16 @@
-// The client's two clocks, when the date of the device is changed and when the device sleeps. To the client, a sleep during which
+// The client's clocks, when the date of the device is changed and when the device sleeps. To the client, a sleep during which
 // monotonic time stops is the same as a date that is set forward.
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { watchNetwork } from '../../client/core/edge/network-change.ts'
-import { nowMs, setAlarm, setWallAlarm, wallClockMs } from '../../client/core/machine-runner.ts'
+import {
+  leaseClockMs,
+  nowMs,
+  setAlarm,
+  setLeaseAlarm,
+  setWallAlarm,
+  wallClockMs,
+} from '../../client/core/machine-runner.ts'
 
 const HOUR_MS = 3_600_000
 const shiftDate = (ms: number) => vi.setSystemTime(Date.now() + ms)
@@ -55,6 +62,19 @@ describe('clocks', () => {
     expect(ring).not.toHaveBeenCalled()
     vi.advanceTimersByTime(1)
     expect(ring).toHaveBeenCalledOnce()
+  })
+
+  it('a lease is renewed on time after the date was set back, and soon after a sleep', () => {
+    watch()
+    const [first, second] = [vi.fn(), vi.fn()]
+    setLeaseAlarm(leaseClockMs() + 60_000, first)
+    setLeaseAlarm(leaseClockMs() + HOUR_MS, second)
+    shiftDate(-HOUR_MS)
+    vi.advanceTimersByTime(60_000)
+    expect([first.mock.calls.length, second.mock.calls.length]).toEqual([1, 0])
+    shiftDate(HOUR_MS)
+    vi.advanceTimersByTime(2_001)
+    expect(second).toHaveBeenCalledOnce()
   })
 
   it.each(['stops', 'keeps running'])('a wake-up is reported once if monotonic time %s in sleep', (kind) => {

@@ -8,6 +8,7 @@ import { Edge } from '../../client/core/edge/edge.ts'
 import { newIdentity } from '../../client/core/identity/identity.ts'
 import { KeptPasses } from '../../client/core/identity/kept-passes.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
+import { nowMs } from '../../client/core/machine-runner.ts'
 import { makeChallenge, readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { edgeKeys } from '../../protocol/core/crypto/admission/keys.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
@@ -132,12 +133,13 @@ describe('pass of a first visitor', () => {
 describe('pass', () => {
   it('pass: is used for 55 minutes of the client’s clock, even if the clock of the edge differs', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
+    vi.useFakeTimers({ toFake: ['Date', 'performance'] })
     const startMs = Date.now()
     const pass = await passOf(identity.bytes, startMs - 3 * PASS_LIFETIME_MS)
     edge.renewed(pass)
-    expect(edge.renewAtMs).toBeGreaterThanOrEqual(startMs + PASS_LIFETIME_MS - PASS_RENEWAL_MS)
-    expect(edge.renewAtMs).toBeLessThan(Date.now() + PASS_LIFETIME_MS - PASS_RENEWAL_MS / 2 + 1)
-    vi.useFakeTimers({ toFake: ['Date'], now: startMs + PASS_LIFETIME_MS - 305_000 })
+    expect(edge.renewAtMs - nowMs()).toBeGreaterThanOrEqual(PASS_LIFETIME_MS - PASS_RENEWAL_MS)
+    expect(edge.renewAtMs - nowMs()).toBeLessThan(PASS_LIFETIME_MS - PASS_RENEWAL_MS / 2 + 1)
+    vi.setSystemTime(startMs + PASS_LIFETIME_MS - 305_000)
     expect(await edge.pass({ room: 'lobby' })).toBe(pass)
     vi.setSystemTime(startMs + PASS_LIFETIME_MS - 295_000)
     expect(await edge.pass({ room: 'lobby' })).not.toBe(pass)

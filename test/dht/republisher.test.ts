@@ -2,6 +2,7 @@
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
+import { deviceClock } from '../support/device-clock.ts'
 
 describe('republisher', () => {
   afterEach(() => {
@@ -12,7 +13,7 @@ describe('republisher', () => {
     vi.useFakeTimers()
     const startMs = Date.now()
     const said: string[] = []
-    const renewals = new Republisher()
+    const renewals = new Republisher(deviceClock())
     const day = 24 * 3_600_000
     const atMs = renewAtMs(startMs, startMs + day)
     expect(atMs - startMs).toBe((3 * day) / 4 + 1_000)
@@ -35,5 +36,16 @@ describe('republisher', () => {
     renewals.close()
     await vi.advanceTimersByTimeAsync(2 * day)
     expect(said).toHaveLength(4)
+  })
+
+  it('republisher: publishes soon after waking what became due while the device slept', async () => {
+    vi.useFakeTimers()
+    const closing = new AbortController()
+    const publish = vi.fn(async () => undefined)
+    new Republisher(deviceClock(closing.signal)).set('a', Date.now() + 3_600_000, publish)
+    vi.setSystemTime(Date.now() + 3_600_000)
+    await vi.advanceTimersByTimeAsync(2_001)
+    closing.abort()
+    expect(publish).toHaveBeenCalledOnce()
   })
 })

@@ -6,6 +6,7 @@ import { DhtQueries, type DhtSource } from '../../client/dht/queries.ts'
 import type { DhtAnswer } from '../../protocol/dht/types.ts'
 import { type DhtPeer, openPeer, openPeers } from '../dht/clients.ts'
 import { codeOf } from '../support/clients.ts'
+import { deviceClock } from '../support/device-clock.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 
@@ -105,7 +106,7 @@ describe('DHT search without a result', () => {
         },
       } satisfies DhtSource,
     }
-    const queries = new DhtQueries(sources, await openSuite(), () => {})
+    const queries = new DhtQueries(sources, await openSuite(), deviceClock(), () => {})
     await queries
       .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
       .catch(() => {})

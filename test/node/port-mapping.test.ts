@@ -6,7 +6,7 @@ import { PortMapping } from '../../client/node/port-mapping.ts'
 import { NAT_PMP, PCP } from '../../protocol/node/port-mapping.ts'
 import { TestRouter } from './router.ts'
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] }))
+beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())
 
 async function renewalsReach(mapping: PortMapping, renewals: number): Promise<void> {

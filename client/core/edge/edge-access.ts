@@ -4,7 +4,7 @@ import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { ReferredEdge } from '../../../protocol/core/referred-edge.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../machine-runner.ts'
+import { wallClockMs } from '../machine-runner.ts'
 import type { Edge } from './edge.ts'
 import { type EdgeRequest, fetchFromEdge } from './edge-fetch.ts'
 import { edgeUrl } from './edge-info.ts'
@@ -86,7 +86,7 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     get isSecure() {
       return isSecure()
     },
-    referred: () => readReferredEdges(storage, network, isSecure(), nowMs()),
+    referred: () => readReferredEdges(storage, network, isSecure(), wallClockMs()),
     learn: (referred) => {
       // The edge of a stranger would let in everyone whom a closed edge refuses.
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return

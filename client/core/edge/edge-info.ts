@@ -8,9 +8,11 @@ import {
   parseIceServers,
   parsePathInfo,
 } from '../../../protocol/core/bootstrap.ts'
+import { readChallenge } from '../../../protocol/core/crypto/admission/challenge.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/regions.ts'
+import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -37,6 +39,8 @@ export interface EdgeInfo {
   readonly region: string
   /** Addresses of other edges, the best first. */
   readonly others: readonly string[]
+  /** The edge's date when it answered, to the second. */
+  readonly dateMs?: number | undefined
 }
 
 const ANSWER_TIMEOUT_MS = 10_000
@@ -119,7 +123,14 @@ function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo 
     reportEveryMs: Number(reportEveryMs) || 0,
     region: isRegion(region) ? region : '',
     others: othersIn(relays, url),
+    dateMs: dateIn(body as { challenge?: unknown }),
   }
+}
+
+/** Every answer has a fresh challenge for a pass, which states when it was made. */
+function dateIn({ challenge }: { challenge?: unknown }): number | undefined {
+  const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
+  return bytes && readChallenge(bytes)?.timeMs
 }
 
 function isRegion(region: unknown): region is string {

@@ -15,6 +15,7 @@ import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.t
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
 import type { Storage } from '../identity/storage.ts'
+import { nowMs } from '../machine-runner.ts'
 import type { EdgeInfo } from './edge-info.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
@@ -48,7 +49,7 @@ export class Edge {
   readonly url: URL
   /** The edge's last answer about itself. */
   info: EdgeInfo | undefined
-  /** The time to ask a room for the next pass. */
+  /** When to ask a room for the next pass, in monotonic time. The pass itself expires by the date, which also counts sleep. */
   renewAtMs = Number.POSITIVE_INFINITY
   /** Set if what answers here is no edge for this client. Then there is no use in trying again. */
   refusal: WaypostError | undefined
@@ -159,7 +160,8 @@ export class Edge {
 
   #hold(held: HeldPass): void {
     this.#held = held
-    this.renewAtMs = held.untilMs + MARGIN_MS - PASS_RENEWAL_MS * (1 - Math.random() / 2)
+    const leftMs = held.untilMs + MARGIN_MS - Date.now()
+    this.renewAtMs = nowMs() + leftMs - PASS_RENEWAL_MS * (1 - Math.random() / 2)
   }
 
   get #name(): string {

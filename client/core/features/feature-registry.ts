@@ -7,6 +7,7 @@ import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol
 import type { Via } from '../api/types.ts'
 import { isStoredAsBlocked } from '../blocked-peers.ts'
 import { edgeDirectory } from '../edge/edge-access.ts'
+import { EdgeClock } from '../edge/edge-clock.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Identity } from '../identity/identity.ts'
 import { storageBelow } from '../identity/storage.ts'
@@ -60,9 +61,11 @@ export class FeatureRegistry implements ClientFeatures {
   readonly #moveHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
+  readonly #clock: EdgeClock
 
   constructor(client: WaypostClient) {
     this.#client = client
+    this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
     for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
   }
@@ -88,6 +91,7 @@ export class FeatureRegistry implements ClientFeatures {
       isKept: parts.isKept,
       network: parts.network,
       suite: parts.suite,
+      clock: this.#clock,
       signal: this.#closing.signal,
       onClose: (save) => void this.#closeHandlers.push(save),
       onPeer: (handler) => {

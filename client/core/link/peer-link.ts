@@ -338,10 +338,9 @@ export class PeerLink implements Tab, ConnectableLink {
 
 let lastEpoch = 0
 
-/** Seconds, or one more than the last. A link that replaces a forgotten one to the same tab must have a greater number. */
+/** A link that replaces a forgotten one to the same tab must have a greater number. A reloaded page is a new tab, so a counter is enough. */
 function newEpoch(): number {
-  lastEpoch = Math.max(lastEpoch + 1, Math.floor(Date.now() / 1_000))
-  return lastEpoch >>> 0
+  return ++lastEpoch
 }
 
 function viaOf(path: PathName): LinkVia {

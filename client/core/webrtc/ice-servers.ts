@@ -20,7 +20,7 @@ import {
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 import { watchNetwork } from '../edge/network-change.ts'
-import { type Alarm, setWallAlarm, wallClockMs } from '../machine-runner.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../machine-runner.ts'
 import type { TurnStatus } from '../types.ts'
 
 export interface IceSource {
@@ -98,7 +98,7 @@ export class IceServers {
     const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
     return {
       state: this.#good ? 'held' : this.#asking === undefined ? failed : 'asking',
-      expiresInMs: this.#good ? Math.max(0, (this.#held?.untilMs ?? 0) - wallClockMs()) : undefined,
+      expiresInMs: this.#good ? Math.max(0, (this.#held?.untilMs ?? 0) - leaseClockMs()) : undefined,
       given: this.#given,
       failures: this.#failures,
     }
@@ -111,7 +111,7 @@ export class IceServers {
     if (edges.current.info === undefined)
       return this.#awaited(this.askEdge().then(() => edges.current.info && this.ready(purpose)))
     if (!(purpose === 'link' ? this.hasTurnForLinks : this.#wanted)) return undefined
-    if (wallClockMs() >= this.#askAtMs) this.#ask()
+    if (leaseClockMs() >= this.#askAtMs) this.#ask()
     return this.#good || this.#asking === undefined ? undefined : this.#awaited(this.#asking)
   }
 
@@ -150,7 +150,7 @@ export class IceServers {
   }
 
   get #good(): boolean {
-    return this.#held !== undefined && wallClockMs() < this.#held.untilMs
+    return this.#held !== undefined && leaseClockMs() < this.#held.untilMs
   }
 
   #networkChanged(): void {
@@ -167,7 +167,7 @@ export class IceServers {
     if (this.#connections.size === 0 || this.#asking !== undefined) return
     if ((this.#held === undefined && this.#failedInARow === 0) || this.#askAtMs === Number.POSITIVE_INFINITY)
       return
-    this.#alarm = setWallAlarm(this.#askAtMs, () => {
+    this.#alarm = setLeaseAlarm(this.#askAtMs, () => {
       this.#alarm = undefined
       this.#ask()
     })
@@ -197,7 +197,7 @@ export class IceServers {
     }
     this.#failures++
     const backoffMs = Math.min(TURN_FAILED_RETRY_MAX_MS, TURN_FAILED_RETRY_MS * 2 ** this.#failedInARow++)
-    this.#askAtMs = wallClockMs() + Math.max(retryAfterMs, backoffMs * (0.5 + Math.random() / 2))
+    this.#askAtMs = leaseClockMs() + Math.max(retryAfterMs, backoffMs * (0.5 + Math.random() / 2))
     return 'failed'
   }
 
@@ -210,9 +210,9 @@ export class IceServers {
     this.#held = {
       servers,
       turnServers: parseTurnServers(body?.turnServers),
-      untilMs: wallClockMs() + lifetimeMs,
+      untilMs: leaseClockMs() + lifetimeMs,
     }
-    this.#askAtMs = wallClockMs() + lifetimeMs * share
+    this.#askAtMs = leaseClockMs() + lifetimeMs * share
     this.#given++
     this.#failedInARow = 0
     return true

@@ -1,6 +1,5 @@
 // Chooses the edge that a client uses: the first healthy one, in the order in which they were named. Each has a circuit breaker: closed while
 // the edge answers, open after three failures, half open while it is tested. See README.md beside this file.
-// Times are of the clock on the wall, by which peers that share a room return to an edge together.
 //
 // Invariants
 // 1. One edge is in use at any time. `use` always names another one than before.
@@ -8,7 +7,7 @@
 // 3. The client returns to a failed edge after several answers over some time, and at once if no other edge answers.
 // 4. A learnt edge that is not in use is tested only while all named edges have failed. A test reveals the client's IP address.
 
-import type { Machine, Random } from '../machine-interface.ts'
+import type { DateOf, Machine, Random } from '../machine-interface.ts'
 import {
   EDGE_DOUBT_MS,
   EDGE_FAILURES_MAX,
@@ -54,6 +53,8 @@ export interface FailoverConfig {
   readonly random: Random
   /** Depends on the network, so that networks return at different times. */
   readonly phaseMs: number
+  /** Peers that share a room return to an edge together, by the date. */
+  readonly dateOf?: DateOf
 }
 
 interface Watched {
@@ -88,13 +89,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: Watched[]
   readonly #random: Random
   readonly #phaseMs: number
+  readonly #dateOf: DateOf
   #current = 0
   #effects: FailoverEffect[] = []
 
-  constructor({ learnt, random, phaseMs }: FailoverConfig) {
+  constructor({ learnt, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
     this.#edges = learnt.map((learnt, rank) => watched(learnt, rank))
     this.#random = random
     this.#phaseMs = phaseMs
+    this.#dateOf = dateOf
   }
 
   get current(): number {
@@ -310,7 +313,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #periodEnd(nowMs: number): number {
-    const intoMs = (nowMs + this.#phaseMs) % EDGE_RETURN_MS
+    const intoMs = (this.#dateOf(nowMs) + this.#phaseMs) % EDGE_RETURN_MS
     return nowMs - intoMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
   }
 

@@ -8,9 +8,12 @@
 
 import { SWEEP_MS, SWEEPERS_PER_WINDOW } from '../room/limits.ts'
 
-/** Windows follow the wall clock, which is about the same everywhere. */
-export function windowOf(wallMs: number): number {
-  return Math.floor(wallMs / SWEEP_MS)
+/**
+ * A client's monotonic time starts at its date, so most members agree on the window. One that has slept, or whose date is wrong, takes its
+ * turns as often as the others, but in other windows.
+ */
+export function windowOf(nowMs: number): number {
+  return Math.floor(nowMs / SWEEP_MS)
 }
 
 /** Shifts the turns of the parts, so that it does not matter if every second member disappears. */

@@ -66,6 +66,7 @@ export class SimulatedDevice {
       failed: (error: unknown) =>
         tab.replica?.doc._transactionCleanups.length === 0 && edge.errors.push(error),
       dropped: () => {},
+      dateMs: () => world.nowMs,
     }
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     tab.replica = await Replica.open(ports, this.access, { doc, schema: 0 })

@@ -1,0 +1,83 @@
+// The date on which peers agree, whatever their devices say: that of the edge. Signed records carry it, and expire by it.
+//
+// The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which sets it by the
+// edge. It is set again whenever the device has slept or its date was changed. Until the edge has answered, the clock keeps running as it
+// did, so changing the device's date does not disturb it. If the edge does not answer, it follows the device, with the last known correction.
+//
+// An edge that lies about the time could pass off expired records as valid. So only an edge that the application named is asked, and it is
+// believed only up to CORRECTION_MAX_MS.
+
+import { nowMs, wallClockMs, watchClock } from '../machine-runner.ts'
+import type { Edges } from './edges.ts'
+
+/** A device within this distance of the edge is right. The edge states its time in whole seconds, and its answer takes time to arrive. */
+const TOLERANCE_MS = 30_000
+/** Covers every wrong time zone, and a date that is off by one day. A larger error is not corrected, and errors then name the clock. */
+const CORRECTION_MAX_MS = 48 * 3_600_000
+/** How long the first call waits for the edge's time before it goes on with the device's. */
+const FIRST_ANSWER_MS = 1_000
+
+export class EdgeClock {
+  readonly #edges: Pick<Edges, 'named' | 'current'>
+  readonly #handlers = new Set<() => void>()
+  /** What to add to monotonic time to get the date. */
+  #offsetMs = wallClockMs() - nowMs()
+  /** How far the edge was ahead of the device when it last answered. */
+  #skewMs = 0
+  #ready: Promise<void> | undefined
+  #setting: Promise<void> | undefined
+
+  constructor(edges: Pick<Edges, 'named' | 'current'>, closed: AbortSignal) {
+    this.#edges = edges
+    const stop = watchClock(() => (this.#ready === undefined ? this.#apply() : void this.synchronize()))
+    if (closed.aborted) stop()
+    else closed.addEventListener('abort', stop)
+  }
+
+  /** Returns the date in milliseconds since 1970: the present one, or that of a reading of monotonic time. */
+  readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
+
+  /** Describes the error of the device's clock if it is too large to be corrected. */
+  get problem(): string | undefined {
+    if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) return undefined
+    const hours = Math.round(Math.abs(this.#skewMs) / 3_600_000)
+    return `the clock of this device is ${hours} hours ${this.#skewMs > 0 ? 'behind' : 'ahead of'} the edge's`
+  }
+
+  /** Calls the handler each time the clock has been set. */
+  onSet(handler: () => void): void {
+    this.#handlers.add(handler)
+  }
+
+  /** Resolves when the clock has been set for the first time, or when the edge has taken too long for that. */
+  ready(): Promise<void> {
+    this.#ready ??= new Promise((resolve) => {
+      const timer = setTimeout(resolve, FIRST_ANSWER_MS)
+      void this.synchronize().then(() => resolve(clearTimeout(timer)))
+    })
+    return this.#ready
+  }
+
+  /** Asks the edge for its time. Also resolves if the edge does not answer. */
+  synchronize(): Promise<void> {
+    this.#setting ??= this.#ask().then(() => {
+      this.#setting = undefined
+      this.#apply()
+    })
+    return this.#setting
+  }
+
+  async #ask(): Promise<void> {
+    const { named, current } = this.#edges
+    const edge = named.includes(current) ? current : named[0]
+    // An edge that does not answer is reported by the calls that need it.
+    const info = await (edge?.info ? edge.askAgain() : edge?.ask())?.catch(() => undefined)
+    if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
+  }
+
+  #apply(): void {
+    const isCorrected = Math.abs(this.#skewMs) > TOLERANCE_MS && this.problem === undefined
+    this.#offsetMs = wallClockMs() - nowMs() + (isCorrected ? this.#skewMs : 0)
+    for (const handler of this.#handlers) handler()
+  }
+}
