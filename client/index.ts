@@ -12,6 +12,7 @@ export type {
   ConnectOptions,
   Contact,
   Fields,
+  FileFailure,
   Identities,
   IncomingFile,
   JoinOptions,

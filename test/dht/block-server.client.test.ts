@@ -20,6 +20,7 @@ function pair(peer: string) {
     peer: peer as PeerId,
     label: 'waypost/blocks',
     share: 'bulk',
+    timeoutMs: 30_000,
     readable: there.readable,
     writable: back.writable,
     reset: () => {

@@ -1,8 +1,9 @@
 // The parts of a room, or of the client, that channels use.
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
+import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'
-import type { ByteStream, MessageInfo, SendOptions, To, Via } from './types.ts'
+import type { MessageInfo, SendOptions, To, Via } from './types.ts'
 
 export interface ChannelOwner {
   /** Each message begins with it: the room's name, or '' for the client. */
@@ -14,7 +15,7 @@ export interface ChannelOwner {
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
   readonly everyone: readonly Tab[]
-  openStream(tab: Tab, signal: AbortSignal | undefined): Promise<ByteStream>
+  openStream(tab: Tab): Promise<PeerStream>
   dropped(reason: DropReason): void
 }
 

@@ -105,7 +105,9 @@ export class Channels<From> {
   }
 
   receiveStream(incoming: IncomingStream, from: From): void {
-    this.#channel(incoming.channel).receiveStream(incoming, from)
+    if (this.#channels.size >= CHANNELS_MAX && !this.#channels.has(incoming.channel))
+      incoming.stream.refuse('too-many-waiting')
+    else this.#channel(incoming.channel).receiveStream(incoming, from)
   }
 
   /** Emits the receipt of a mailed message in its channel. If an earlier page sent the message, all channels emit it. */
@@ -251,16 +253,28 @@ class NamedChannel<From> {
 
   /** Streams that wait for a listener hold little memory, because their senders wait as well. */
   receiveStream(incoming: IncomingStream, from: From): void {
-    const { stream, file } = incoming
-    if (!this.listeners.has(file === undefined ? 'stream' : 'file')) {
-      if (this.#streams.length === WAITING_STREAMS_MAX) stream.reset()
-      else this.#streams.push({ incoming, from })
-    } else if (file === undefined) this.listeners.emit('stream', stream, { from })
-    else this.listeners.emit('file', file, { from })
+    this.#deliverStreams()
+    if (!this.listeners.has(incoming.file ? 'file' : 'stream') && this.#streams.length >= WAITING_STREAMS_MAX)
+      return incoming.stream.refuse('too-many-waiting')
+    incoming.stream.accept()
+    this.#streams.push({ incoming, from })
+    this.#deliverStreams()
+  }
+
+  /** Also forgets the streams and offers that their senders gave up while they waited. */
+  #deliverStreams(): void {
+    for (const waiting of this.#streams.splice(0)) {
+      const { incoming, from } = waiting
+      const { stream, file } = incoming
+      if (stream.hasFailed) stream.reset()
+      else if (!this.listeners.has(file ? 'file' : 'stream')) this.#streams.push(waiting)
+      else if (file) this.listeners.emit('file', file, { from })
+      else this.listeners.emit('stream', stream, { from })
+    }
   }
 
   #deliverWaiting(): void {
-    for (const { incoming, from } of this.#streams.splice(0)) this.receiveStream(incoming, from)
+    this.#deliverStreams()
     while (this.#waiting.length > 0 && this.listeners.has('message')) {
       const { message, handled } = this.#takeWaiting()
       handled(this.#check(message))

@@ -14,6 +14,7 @@ import type { Links } from '../link/links.ts'
 import { nowMs, oncePerMicrotask } from '../machine-runner.ts'
 import { checkOptions } from '../options.ts'
 import type { ActiveRoom, RoomObserver } from '../room/active-room.ts'
+import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'
 import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
 import { Channels } from './channels.ts'
@@ -22,7 +23,7 @@ import { OwnPresence } from './presence.ts'
 import { type PeerMember, RoomPeer } from './room-peer.ts'
 import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
-import type { ByteStream, Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
+import type { Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
 
 /** A newcomer is shown when its presence has come, or after this time: a slow handshake takes as long. */
 const PRESENCE_WAIT_MS = 3_000
@@ -34,7 +35,7 @@ export interface RoomClient {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
-  openStream(tab: Tab, signal: AbortSignal | undefined): Promise<ByteStream>
+  openStream(tab: Tab): Promise<PeerStream>
   dropped(reason: DropReason): void
 }
 
@@ -216,7 +217,8 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
 
   receiveStream({ connectionId }: Tab, incoming: IncomingStream): void {
     const member = this.#members.get(connectionId)
-    if (member === undefined || lacks(member.tab, DENIED.send)) incoming.stream.reset()
+    if (member === undefined) incoming.stream.refuse('not-a-member')
+    else if (lacks(member.tab, DENIED.send)) incoming.stream.refuse('not-allowed')
     else this.#channels.receiveStream(incoming, member.peer)
   }
 
@@ -356,8 +358,8 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     link?.sendDatagram(bytes)
   }
 
-  openStream(tab: Tab, signal: AbortSignal | undefined): Promise<ByteStream> {
-    return this.#client.openStream(tab, signal)
+  openStream(tab: Tab): Promise<PeerStream> {
+    return this.#client.openStream(tab)
   }
 
   receiveMedia({ connectionId }: Tab, stream: MediaStream, ended: Promise<void>): void {

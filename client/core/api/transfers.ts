@@ -1,12 +1,18 @@
 // Streams and files of channels. Loaded when the first one is sent or received.
+//
+// A stream begins with a header that names its room and channel: two bytes of length, then CBOR. The opener sends nothing else until the
+// peer's client has accepted the stream, which is its promise to hand the stream to the application. A file is a stream whose header also
+// describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it declines.
 
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { checkOptions } from '../options.ts'
+import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'
 import type { ChannelOwner } from './channel-owner.ts'
-import type { ByteStream, IncomingFile, Limits, To, Transfer } from './types.ts'
+import type { ByteStream, FileFailure, IncomingFile, Limits, To, Transfer } from './types.ts'
 
 /** A header has the names of a room, a channel and a file. Above this, the stream is refused. */
 const HEADER_BYTES_MAX = 4_096
@@ -22,127 +28,175 @@ interface FileHeader {
   readonly size: number
 }
 
-/** The header of a stream: its length in two bytes, then these values. */
+/** A stream whose header has been read. Whoever receives it must call `stream.accept()` or `stream.refuse()`. */
 export interface IncomingStream {
   readonly room: string
   readonly channel: string
   /** Undefined for a plain stream. */
   readonly file: IncomingFile | undefined
-  readonly stream: ByteStream
+  readonly stream: PeerStream
 }
 
+type Owner = Pick<ChannelOwner, 'room' | 'everyone' | 'tabOf' | 'checkRight' | 'openStream'>
+
 export async function openStream(
-  owner: ChannelOwner,
+  owner: Owner,
   channel: string,
   { to, ...limits }: Limits & { readonly to: To },
 ): Promise<ByteStream> {
   if (to === undefined) throw new TypeError('open: `to` is missing; a stream goes to one peer')
-  return begin(owner, owner.tabOf(to), [owner.room, channel], limits)
+  return begin(owner, tabOf(owner, to), [owner.room, channel], limits)
 }
 
-/** Sends to one peer, or to everyone. Resolves when all who accept the file have it. Rejects if no peer accepts it. */
+/** Sends to one peer, or to everyone. Resolves when all who accept the file have it. Rejects if one of them fails, or if nobody accepts. */
 export async function sendFile(
-  owner: ChannelOwner,
+  owner: Owner,
   channel: string,
   file: Blob,
   { to, onProgress, ...limits }: Transfer & { readonly to?: To },
 ): Promise<void> {
   if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
-  const tabs = to === undefined ? owner.everyone : [owner.tabOf(to)]
+  const { name = 'file', type, size } = file as File
+  const tabs = to === undefined ? owner.everyone : [tabOf(owner, to)]
+  /** The progress of each tab that has accepted the file. */
   const fractions = new Map<Tab, number>()
-  const sent = await Promise.allSettled(
+  const failures = new Map<Tab, WaypostError>()
+  await Promise.all(
     tabs.map(async (tab) => {
-      const { name = 'file', type, size } = file as File
-      const stream = await begin(owner, tab, [owner.room, channel, { name, type, size }], limits)
-      await sendTo(stream, file, (fraction) => {
-        fractions.set(tab, fraction)
-        onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
-      })
+      try {
+        const stream = await begin(owner, tab, [owner.room, channel, { name, type, size }], limits)
+        await awaitAnswer(stream)
+        await sendContents(stream, file, (fraction) => {
+          fractions.set(tab, fraction)
+          onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
+        })
+      } catch (error) {
+        if (!(error instanceof WaypostError) || error.code === 'aborted' || error.code === 'closed')
+          throw error
+        failures.set(tab, error)
+      }
     }),
   )
-  const failed = sent.find((result) => result.status === 'rejected')
-  if (failed !== undefined && sent.every(({ status }) => status === 'rejected')) throw failed.reason
+  const failed = [...failures].filter(([tab]) => fractions.has(tab))
+  const [first] = failed[0] ?? (fractions.size === 0 ? tabs : [])
+  const error = first && failures.get(first)
+  if (error === undefined) return
+  if (to !== undefined || failed.length === 0) throw error
+  const cause: FileFailure[] = failed.map(([{ id }, error]) => ({ peer: id, error }))
+  const peers = cause.map(({ peer, error }) => `${peer} (${error.code})`).join(', ')
+  throw new WaypostError(error.code, `sendFile: the transfer failed for ${peers}`, {
+    cause,
+    hint: '`cause` lists these peers with their errors. All others who accepted the file have it.',
+  })
 }
 
+/** The usual advice for an absent peer is to leave mail, which is wrong for a transfer. */
+export function notConnectedError(options: { readonly cause?: unknown } = {}): WaypostError {
+  const hint = 'Files and streams need a peer that is online, and in a room with this client.'
+  return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
+}
+
+function tabOf(owner: Owner, to: To): Tab {
+  try {
+    return owner.tabOf(to)
+  } catch (cause) {
+    throw (cause as WaypostError).code === 'peer-unreachable' ? notConnectedError({ cause }) : cause
+  }
+}
+
+/** Resolves when the peer's client has accepted the stream. */
 async function begin(
-  owner: ChannelOwner,
+  owner: Owner,
   tab: Tab,
   header: readonly unknown[],
-  { timeoutMs, signal }: Limits,
-): Promise<ByteStream> {
+  limits: Limits,
+): Promise<PeerStream> {
   owner.checkRight(tab)
-  if (signal?.aborted)
+  if (limits.signal?.aborted)
     throw new WaypostError('aborted', 'the signal was aborted before the stream opened', {
-      cause: signal.reason,
+      cause: limits.signal.reason,
     })
-  const signals = [signal, timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)]
-  const set = signals.filter((each) => each !== undefined)
-  const stream = await owner.openStream(tab, set.length === 0 ? undefined : AbortSignal.any(set))
   const bytes = encodeCbor(header, 'file')
+  const stream = await owner.openStream(tab)
+  stream.room = owner.room
+  stream.hasWriteTimeout = true
+  stream.limit(limits)
   const writer = stream.writable.getWriter()
   await writer.write(concat([Uint8Array.of(bytes.length >> 8, bytes.length & 255), bytes]))
   writer.releaseLock()
+  await stream.untilAccepted()
   return stream
 }
 
-async function sendTo(stream: ByteStream, file: Blob, onProgress: (fraction: number) => void): Promise<void> {
-  const answer = stream.readable.getReader()
+/** Resolves when the peer's application has accepted the file. */
+async function awaitAnswer(stream: PeerStream): Promise<void> {
   try {
-    await answer.read()
+    const answer = stream.readable.getReader().read()
+    await stream.watch(answer, 'sendFile: the peer did not answer the offer')
   } catch (error) {
     const { code, cause } = error as WaypostError
     if (code !== 'reset' || cause !== DECLINED) throw error
     throw lateError('declined', 'sendFile: the peer declined the file')
   }
+}
+
+async function sendContents(
+  stream: PeerStream,
+  file: Blob,
+  onProgress: (fraction: number) => void,
+): Promise<void> {
   const writer = stream.writable.getWriter()
   const reader = file.stream().getReader()
-  onProgress(0)
-  let sent = 0
-  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-    for (let at = 0; at < chunk.value.length; at += PART_BYTES) {
-      const part = chunk.value.subarray(at, at + PART_BYTES)
-      await writer.write(part)
-      sent += part.length
-      if (sent < file.size) onProgress(sent / file.size)
+  const read = () =>
+    reader.read().catch((cause: unknown) => {
+      const hint = 'It may have been changed or deleted. `cause` says more.'
+      throw new WaypostError('storage-failed', 'sendFile: the file could not be read', { cause, hint })
+    })
+  try {
+    onProgress(0)
+    let sent = 0
+    for (let chunk = await read(); !chunk.done; chunk = await read()) {
+      for (let at = 0; at < chunk.value.length; at += PART_BYTES) {
+        const part = chunk.value.subarray(at, at + PART_BYTES)
+        await writer.write(part)
+        sent += part.length
+        if (sent < file.size) onProgress(sent / file.size)
+      }
     }
+    // If the stream has already failed, `close()` rejects with a TypeError, but `closed` with the real cause.
+    await Promise.all([writer.closed, writer.close()])
+  } catch (error) {
+    stream.reset() // The failure may be our own, and the peer must not wait for the rest.
+    throw error
   }
-  await writer.close()
   onProgress(1)
 }
 
-/** Reads what a stream is for. Rejects if it does not say so. */
-export async function receiveStream(stream: ByteStream): Promise<IncomingStream> {
+/** Reads what a stream is for. Rejects with a WaypostError if the stream fails first, and with another error if its header is invalid. */
+export async function receiveStream(stream: PeerStream): Promise<IncomingStream> {
   const reader = stream.readable.getReader()
   let bytes = new Uint8Array()
-  const isComplete = () => bytes.length >= 2 && bytes.length >= headerEnd(bytes)
-  while (!isComplete()) {
-    const chunk = await reader.read()
-    if (chunk.done || bytes.length > HEADER_BYTES_MAX) throw new RangeError('the stream has no header')
+  let end = HEADER_BYTES_MAX
+  while (bytes.length < end) {
+    const chunk = await stream.watch(reader.read(), 'the peer sent no header', true)
+    if (chunk.done) throw new RangeError('the stream has no header')
     bytes = concat([bytes, chunk.value])
+    if (bytes.length >= 2) end = 2 + ((bytes[0] as number) << 8) + (bytes[1] as number)
+    if (end > HEADER_BYTES_MAX || bytes.length > end) throw new RangeError('the header is too long')
   }
-  const end = headerEnd(bytes)
-  const [room, channel, file] = decodeCbor(bytes.subarray(2, end))
+  stream.readable = continued(reader)
+  const [room, channel, file] = decodeCbor(bytes.subarray(2))
   if (typeof room !== 'string' || typeof channel !== 'string')
-    throw new RangeError('the stream has no header')
-  const readable = continued(reader, bytes.slice(end))
-  const rest: ByteStream = { readable, writable: stream.writable, reset: (code) => stream.reset(code) }
-  return { room, channel, stream: rest, file: file === undefined ? undefined : incomingFile(rest, file) }
+    throw new RangeError('the header names no room and channel')
+  stream.room = room
+  stream.hasWriteTimeout = file === undefined
+  return { room, channel, stream, file: file === undefined ? undefined : incomingFile(stream, file) }
 }
 
-function headerEnd([high, low]: Uint8Array): number {
-  return 2 + ((high as number) << 8) + (low as number)
-}
-
-/** A stream of what was read too far, and the rest. */
-function continued(
-  reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>,
-  first: Uint8Array<ArrayBuffer>,
-): ByteStream['readable'] {
+/** A fresh stream of the bytes after the header, because `new Response()` refuses a stream that has been read from. */
+function continued(reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>): ByteStream['readable'] {
   return new ReadableStream(
     {
-      start: (controller) => {
-        if (first.length > 0) controller.enqueue(first)
-      },
       pull: async (controller) => {
         const chunk = await reader.read()
         if (chunk.done) controller.close()
@@ -154,7 +208,7 @@ function continued(
   )
 }
 
-function incomingFile(stream: ByteStream, header: unknown): IncomingFile {
+function incomingFile(stream: PeerStream, header: unknown): IncomingFile {
   const { name, type, size } = (header ?? {}) as Partial<FileHeader>
   if (
     typeof name !== 'string' ||
@@ -162,41 +216,57 @@ function incomingFile(stream: ByteStream, header: unknown): IncomingFile {
     !Number.isSafeInteger(size) ||
     (size as number) < 0
   )
-    throw new RangeError('the stream has no header')
+    throw new RangeError('the header does not describe a file')
   const file = { name: name.replace(/^.*[\\/]/s, ''), type, size: size as number }
-  const read = (options: Transfer = {}) => {
-    const writer = stream.writable.getWriter()
-    writer.write(ACCEPTED).catch(() => {}) // The readable fails too, and says why.
-    writer.close().catch(() => {})
-    return stream.readable.pipeThrough(measured(file.size, options.onProgress), {
-      ...(options.signal === undefined ? {} : { signal: options.signal }),
-    })
-  }
   return {
     ...file,
-    stream: read,
-    accept: async (options) => new File([await new Response(read(options)).blob()], file.name, { type }),
+    stream: (options = {}) => receiveContents(stream, file.size, options),
+    accept: async (options = {}) => {
+      // Chromium replaces the error of the stream with "TypeError: Failed to fetch", so we keep the real one.
+      let failure: unknown
+      const contents = receiveContents(stream, file.size, options, (error) => {
+        failure = error
+      })
+      try {
+        return new File([await new Response(contents).blob()], file.name, { type })
+      } catch (cause) {
+        stream.reset()
+        throw failure ?? lateError('storage-failed', 'accept: the file could not be stored', { cause })
+      }
+    },
     decline: () => stream.reset(DECLINED),
   }
 }
 
-/** Reports progress, and fails if there are more or fewer bytes than announced. */
-function measured(
+/** Accepts the offer. The returned stream reports progress, and fails if there are more or fewer bytes than announced. */
+function receiveContents(
+  stream: PeerStream,
   size: number,
-  onProgress: Transfer['onProgress'],
-): TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>> {
+  options: Transfer,
+  onFailure?: (error: unknown) => void,
+): ByteStream['readable'] {
+  checkOptions('file', options, ['timeoutMs', 'signal', 'onProgress'])
+  const [reader, writer] = [stream.readable.getReader(), stream.writable.getWriter()]
+  stream.limit(options)
+  // If the answer cannot be sent, the readable fails too, and says why.
+  Promise.all([writer.write(ACCEPTED), writer.close()]).catch(() => {})
   let received = 0
-  const wrongSize = () => lateError('unverified', `the file does not have ${size} bytes, as announced`)
-  return new TransformStream({
-    transform: (chunk, controller) => {
-      received += chunk.length
-      if (received > size) throw wrongSize()
-      onProgress?.(received / size)
-      controller.enqueue(chunk)
+  return new ReadableStream({
+    pull: async (controller) => {
+      try {
+        const { done, value } = await stream.watch(reader.read(), 'the peer sent no more of the file', true)
+        received += value?.length ?? 0
+        if (done ? received < size : received > size)
+          throw lateError('unverified', `the file does not have ${size} bytes, as announced`)
+        if (!done || size === 0) options.onProgress?.(done ? 1 : received / size)
+        if (done) controller.close()
+        else controller.enqueue(value)
+      } catch (error) {
+        stream.reset()
+        onFailure?.(error)
+        throw error
+      }
     },
-    flush: () => {
-      if (received < size) throw wrongSize()
-      if (size === 0) onProgress?.(1)
-    },
+    cancel: () => stream.reset(),
   })
 }

@@ -225,21 +225,30 @@ export interface ChannelOptions<Message> {
   readonly schema?: Schema<Message>
 }
 
+/** Options of a file transfer. Its `timeoutMs` limits the time without progress, and not the whole transfer. */
 export interface Transfer extends Limits {
   /** Called with a number from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
 }
 
+/** A peer that accepted a file and did not get it. When `sendFile` to everyone fails for some peers, the error's `cause` lists them. */
+export interface FileFailure {
+  readonly peer: PeerId
+  readonly error: WaypostError
+}
+
 /** Bytes in both directions, as the platform's own streams. */
 export interface ByteStream {
   readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>
-  /** Closing it resolves when the peer has all bytes. */
+  /** Closing it resolves when the peer's client has all bytes, and keeps them for its application. */
   readonly writable: WritableStream<Uint8Array>
+  /** How long a write or close may wait without progress before the stream fails with `timeout`. An idle stream never times out. */
+  timeoutMs: number
   /** Ends both directions at once. The peer's fail with `reset`, and the code as `cause`. */
   reset(code?: number): void
 }
 
-/** Nothing is transferred before `accept` or `stream` is called. */
+/** An offer of a file. Nothing is transferred before `accept` or `stream` is called, and the offer expires at the sender's `timeoutMs`. */
 export interface IncomingFile {
   readonly name: string
   readonly type: string
@@ -255,8 +264,22 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt>
   /** Resolves with what a listener of the peer returns. */
   request(message: Message, options: SendOptions & { readonly to: To }): Promise<Reply>
+  /**
+   * Opens a stream in both directions. Resolves when the peer's client has accepted it.
+   *
+   * @throws {WaypostError} `declined` or `not-allowed` if the peer's client will not hand the stream to its application.
+   * @example
+   * const { writable } = await channel.open({ to: peer })
+   * await new Blob(['hello']).stream().pipeTo(writable)
+   */
   open(options: Limits & { readonly to: To }): Promise<ByteStream>
-  /** Resolves when the peer has the file. Rejects with `declined` if the peer does not want it. */
+  /**
+   * Offers a file, and resolves when the peer has all of it.
+   *
+   * @throws {WaypostError} `declined` if the peer does not want it, and `timeout` if it does not answer or the transfer stalls.
+   * @example
+   * await channel.sendFile(file, { to: peer, timeoutMs: 120_000 }) // A person has two minutes to accept.
+   */
   sendFile(file: Blob, options: Transfer & { readonly to: To }): Promise<void>
   readonly on: On<ChannelEvents<Message, Reply, From>>
 }

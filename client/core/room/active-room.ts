@@ -13,6 +13,7 @@ import { RoomConnection, type RoomListener } from './room-connection.ts'
 import { roomErrorOf, wrongPasswordError } from './room-error.ts'
 
 export interface RoomOwner extends BroadcastOwner {
+  readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /** We are leaving. A client that joins a room of this name joins another one. `leaving` resolves when last messages have arrived. */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
   /** The socket is closed and does not open again. */
@@ -135,7 +136,8 @@ export class ActiveRoom {
       timer = setTimeout(resolve, FAREWELL_MS)
     })
     const broadcasts = this.state === 'joined' && this.#broadcasts?.then((opened) => opened.finish())
-    await Promise.race([Promise.all([broadcasts, sending]), timeout])
+    const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
+    await Promise.race([Promise.all([broadcasts, sending, streams]), timeout])
     clearTimeout(timer)
     this.connection.give({ kind: 'leave' })
   }
@@ -217,6 +219,7 @@ export class ActiveRoom {
     this.#entering.reject(error)
     void this.#broadcasts?.then((opened) => opened.close())
     this.#become('closed', reason === 'left' ? undefined : error)
+    if (this.#view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)
   }
 }

@@ -4,10 +4,11 @@ import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
 import type { PeerId } from '../../../protocol/core/peer-id.ts'
+import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Failure, StreamsEffect, StreamsInput } from '../../../protocol/core/streams/types.ts'
 import { MachineRunner } from '../machine-runner.ts'
-import { PeerStream, type StreamPort } from './stream.ts'
+import { PeerStream, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId
@@ -15,11 +16,11 @@ export interface LinkStreamsOptions {
   readonly even: boolean
 }
 
-export interface StreamsListener extends Pick<StreamPort, 'turn'> {
+export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable'> {
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
-  /** Returns false if no feature receives streams of this label. */
-  opened(stream: PeerStream): boolean
+  /** The peer has opened a stream, which the listener must accept or refuse. */
+  opened(stream: PeerStream): void
   dropped(reason: DropReason): void
 }
 
@@ -29,14 +30,9 @@ export class LinkStreams {
   readonly #machine: StreamsMachine
   readonly #host: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
-  /** Removes the abort listener of each open stream, because a signal may outlive many streams. */
-  readonly #unlisten = new Map<number, () => void>()
   readonly #port: StreamPort
-  /** The error of a stream that is lost. */
-  #lost = new WaypostError('peer-unreachable', 'the peer left and did not come back')
-
-  #lastToken = 0
-  #known: () => void = () => {}
+  #isClosing = false
+  #lastSending: Promise<void> | undefined
 
   constructor({ peer, even }: LinkStreamsOptions, listener: StreamsListener) {
     this.#peer = peer
@@ -47,10 +43,11 @@ export class LinkStreams {
       give: (input) => this.#host.give(input),
       turn: listener.turn,
       isFull: (stream) => this.#machine.isFull(stream),
-      over: ({ id }) => {
-        this.#open.delete(id)
-        this.#unlisten.get(id)?.()
-        this.#unlisten.delete(id)
+      isReachable: listener.isReachable,
+      progressAtMs: (stream, expectsData) => this.#machine.progressAtMs(stream, expectsData),
+      over: (stream) => {
+        // A reloaded peer uses the same numbers again.
+        if (this.#open.get(stream.id) === stream) this.#open.delete(stream.id)
       },
     }
   }
@@ -59,19 +56,15 @@ export class LinkStreams {
     return this.#open.size
   }
 
-  open(label: string, signal: AbortSignal | undefined): PeerStream {
+  open(label: string): PeerStream {
     const id = this.#machine.reserve()
     if (id === undefined) {
-      throw new WaypostError('queue-full', `too many streams to ${this.#peer} are open; close one first`)
+      throw new WaypostError('queue-full', `too many streams to ${this.#peer} are open`, {
+        hint: 'Close one first.',
+      })
     }
     const stream = this.#keep(id, label)
     this.#host.give({ kind: 'open', stream: id, label })
-    if (signal !== undefined) {
-      const abort = () =>
-        stream.breakOff(new WaypostError('aborted', 'the stream was aborted', { cause: signal.reason }))
-      signal.addEventListener('abort', abort)
-      this.#unlisten.set(id, () => signal.removeEventListener('abort', abort))
-    }
     return stream
   }
 
@@ -83,18 +76,23 @@ export class LinkStreams {
     this.#host.give({ kind: 'abandoned' })
   }
 
+  /** Ends the streams of a room. Resolves when the peer knows this, and has our earlier confirmations. */
+  async closeRoom(room: string): Promise<void> {
+    for (const stream of this.#open.values())
+      if (stream.room === room) stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
+    await this.#lastSending
+  }
+
   /** Ends all streams. Resolves when the peer knows this and has all earlier messages. */
-  farewell(): Promise<void> {
-    this.#lost = new WaypostError('closed', 'this Waypost is closed')
-    return new Promise((resolve) => {
-      this.#known = resolve
-      this.#host.give({ kind: 'abandoned' })
-    })
+  async farewell(): Promise<void> {
+    this.#isClosing = true
+    if (this.size > 0) this.abandoned()
+    await this.#lastSending
   }
 
   close(): void {
-    this.#lost = new WaypostError('closed', 'this Waypost is closed')
-    this.#host.give({ kind: 'abandoned' })
+    this.#isClosing = true
+    this.abandoned()
     this.#host.stop()
   }
 
@@ -104,14 +102,11 @@ export class LinkStreams {
     return stream
   }
 
-  /** If the link gives up instead, it says so for all streams at once. */
   #send(token: number, message: Uint8Array): void {
-    this.#lastToken = token
-    const settled = () => {
-      this.#host.give({ kind: 'settled', token })
-      if (token === this.#lastToken) this.#known()
-    }
-    this.#listener.send(message).then(settled, () => {})
+    this.#lastSending = this.#listener.send(message).then(
+      () => this.#host.give({ kind: 'settled', token }),
+      () => {}, // The link has given up, and `abandoned` fails all streams at once.
+    )
   }
 
   #perform(effect: StreamsEffect): void {
@@ -120,12 +115,10 @@ export class LinkStreams {
         return this.#send(effect.token, effect.message)
       case 'drop':
         return this.#listener.dropped(effect.reason)
-      case 'opened': {
-        const stream = this.#keep(effect.stream, effect.label)
-        if (this.#listener.opened(stream)) return
-        this.#open.delete(stream.id)
-        return this.#host.give({ kind: 'refuse', stream: stream.id, reason: 'unwanted' })
-      }
+      case 'opened':
+        return this.#listener.opened(this.#keep(effect.stream, effect.label))
+      case 'accepted':
+        return this.#open.get(effect.stream)?.accepted()
       case 'data':
         return this.#open.get(effect.stream)?.data(effect.bytes)
       case 'ended':
@@ -142,23 +135,46 @@ export class LinkStreams {
   #errorOf(failure: Failure): WaypostError {
     switch (failure.why) {
       case 'reset':
-        return lateError('reset', 'the peer reset the stream', { cause: failure.code })
-      case 'stop':
-        return lateError('reset', 'the peer stopped reading', { cause: failure.code })
+      case 'stop': {
+        const { why, code } = failure
+        if (code === TIMED_OUT)
+          return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
+            hint: 'The peer can allow more time with `timeoutMs`.',
+          })
+        return lateError(
+          'reset',
+          why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
+          { cause: code },
+        )
+      }
       case 'refused':
-        return lateError('declined', REFUSALS[failure.reason])
+        return lateError(
+          failure.reason === 'not-allowed' ? 'not-allowed' : 'declined',
+          REFUSALS[failure.reason],
+        )
       case 'over-window':
         return lateError('reset', 'the peer exceeded the window of the stream')
       case 'lost':
-        return this.#lost
+        if (this.#isClosing) return new WaypostError('closed', 'this Waypost is closed')
+        return new WaypostError(
+          'peer-unreachable',
+          'the peer closed, reloaded its page, or was unreachable for too long',
+          {
+            hint: 'Transfers do not resume. Start again when the peer is connected.',
+          },
+        )
     }
   }
 }
 
-const REFUSALS = {
+const REFUSALS: Record<StreamRefusal, string> = {
   unwanted: 'the peer does not listen for streams',
   'too-many': 'the peer has as many streams open as it may',
-} as const
+  'not-allowed': 'the peer refused the transfer, because this client has no right to send',
+  'not-a-member': 'the peer refused the transfer, because it does not share this room with us',
+  'too-many-waiting': 'too many streams and files already wait for a listener at the peer',
+  malformed: 'the peer could not read the header of the transfer, which holds at most 4,096 bytes of names',
+}
 
 /** Never 0, which stands for an unknown instance. */
 function newInstance(): number {

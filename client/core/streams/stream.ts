@@ -1,21 +1,33 @@
-// Wraps one stream of the streams machine in a ReadableStream and a WritableStream.
+// Wraps one stream of the streams machine in a ReadableStream and a WritableStream, and times out waits that make no progress.
+//
+// A timer runs only while somebody waits for something that the peer owes, so an idle stream can stay open for ever. When the timer fires,
+// it asks the machine when the stream last made progress, and either waits on or fails the stream on both sides.
 
-import type { WaypostError } from '../../../protocol/core/errors.ts'
+import { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
 import type { PeerId } from '../../../protocol/core/peer-id.ts'
 import type { Share } from '../../../protocol/core/shares.ts'
+import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/types.ts'
+import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
+import type { Limits } from '../api/types.ts'
+import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'
+import { checkOptions } from '../options.ts'
 import type { WaypostStream } from '../types.ts'
 import { ByteQueue } from './byte-queue.ts'
 
 /** Written and not yet asked for: two messages, so that the next is there when one has left. */
 const WRITE_AHEAD_BYTES = 128 * 1024
-const CODE_MAX = 2 ** 32 - 1
+/** The code of a reset that tells the peer that we timed out. Applications use the codes below it. */
+export const TIMED_OUT = 2 ** 32 - 1
+const CODE_MAX = TIMED_OUT - 1
 
 export interface StreamPort {
   give(input: StreamsInput): void
   isFull(stream: number): boolean
+  progressAtMs(stream: number, expectsData: boolean): number
+  isReachable(): boolean
   /** Resolves to the number of bytes that may be written now. Returns undefined if all may. */
   turn(share: Share, bytes: number): Promise<number> | undefined
   /** Both halves are over. */
@@ -32,19 +44,28 @@ export class PeerStream implements WaypostStream {
   readonly peer: PeerId
   readonly label: string
   share: Share = 'bulk'
-  readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>
+  readable: ReadableStream<Uint8Array<ArrayBuffer>>
   readonly writable: WritableStream<Uint8Array>
+  /** The room that the stream belongs to. It ends when that room is closed. */
+  room: string | undefined
+  /** True if writing and closing time out. Features that use streams have deadlines of their own. */
+  hasWriteTimeout = false
+  #timeoutMs: number | undefined
+  /** Removes the abort listener, because a signal may outlive many streams. */
+  #unlisten: (() => void) | undefined
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
   /** True while a reader waits for data. */
   #wanted = false
   #reader!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writer!: WritableStreamDefaultController
-  /** A write that waits for room, or a close that waits to be acknowledged. */
+  /** A write that waits for room, or a close that waits to be confirmed. */
   #waiting: Waiting | undefined
-  #receiving: 'open' | 'ended' | 'over' = 'open'
+  #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
   #error: WaypostError | undefined
+  #isAccepted = false
+  #accepting: Waiting | undefined
 
   constructor(id: number, peer: PeerId, label: string, port: StreamPort) {
     this.id = id
@@ -75,17 +96,92 @@ export class PeerStream implements WaypostStream {
     )
   }
 
-  reset(code = 0): void {
-    if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
-    this.breakOff(lateError('reset', 'the stream was reset by this side', { cause: code }), code)
+  get timeoutMs(): number {
+    return this.#timeoutMs ?? DEFAULT_TIMEOUT_MS
   }
 
-  /** Aborts both halves, and tells the peer. */
+  set timeoutMs(timeoutMs: number) {
+    checkOptions('stream', { timeoutMs }, ['timeoutMs'])
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** True if the peer's half broke off, so that there is nothing to read. */
+  get hasFailed(): boolean {
+    return this.#receiving === 'failed'
+  }
+
+  /** Applies the options of a call to the rest of the stream's life. */
+  limit({ timeoutMs, signal }: Limits): void {
+    this.#timeoutMs = timeoutMs
+    if (signal === undefined) return
+    const abort = () =>
+      this.#discard(new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason }), 0)
+    if (signal.aborted) return abort()
+    if (this.#sending === 'over' && this.#receiving !== 'open') return
+    signal.addEventListener('abort', abort)
+    this.#unlisten = () => signal.removeEventListener('abort', abort)
+  }
+
+  /**
+   * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting` must reject when the stream fails.
+   * `expectsData`: we wait for bytes that the peer has promised, and not for a decision of its application.
+   */
+  watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
+    const beganAtMs = nowMs()
+    const check = () => {
+      const progressAtMs = Math.max(beganAtMs, this.#port.progressAtMs(this.id, expectsData))
+      // The grace period of a reconnect begins later than the stall, so the default timeout alone would cut it short.
+      const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
+      const dueAtMs = progressAtMs + this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
+      if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)
+      else this.breakOff(new WaypostError('timeout', `${problem} for ${this.timeoutMs} ms`), TIMED_OUT)
+    }
+    let alarm: Alarm = setAlarm(beganAtMs + this.timeoutMs, check)
+    return waiting.finally(() => alarm.cancel())
+  }
+
+  /** Resolves when the peer has accepted the stream that we opened. */
+  async untilAccepted(): Promise<void> {
+    if (this.#isAccepted) return
+    if (this.#error !== undefined) throw this.#error
+    const accepting = new Promise<void>((resolve, reject) => {
+      this.#accepting = { resolve, reject }
+    })
+    await this.watch(accepting, 'the peer did not answer')
+  }
+
+  /** Promises the peer that the application will get the stream. */
+  accept(): void {
+    this.#port.give({ kind: 'accept', stream: this.id })
+  }
+
+  refuse(reason: StreamRefusal): void {
+    this.#port.give({ kind: 'refuse', stream: this.id, reason })
+    this.breakOff(lateError('declined', `the stream was refused by this side (${reason})`))
+  }
+
+  reset(code = 0): void {
+    if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
+    const options = { cause: code, hint: '`cause` is the code that was passed to `reset()`.' }
+    this.#discard(new WaypostError('reset', 'the stream was reset by this side', options), code)
+  }
+
+  /** Aborts both halves, and tells the peer. A half that has arrived completely stays readable, because the peer was told that we have it. */
   breakOff(error: WaypostError, code = 0): void {
     this.#port.give({ kind: 'reset', stream: this.id, code })
     this.#port.give({ kind: 'stop', stream: this.id, code })
-    if (this.#receiving === 'ended') this.#receiving = 'open' // Also drops data that arrived completely but was not read.
     this.failed('both', error)
+  }
+
+  /** The application wants nothing more, not even data that has arrived completely. */
+  #discard(error: WaypostError, code: number): void {
+    if (this.#receiving === 'ended') this.#receiving = 'open'
+    this.breakOff(error, code)
+  }
+
+  accepted(): void {
+    this.#isAccepted = true
+    this.#accepting?.resolve()
   }
 
   data(bytes: Uint8Array<ArrayBuffer>): void {
@@ -118,12 +214,13 @@ export class PeerStream implements WaypostStream {
     if (half !== 'receiving' && this.#sending === 'open') {
       this.#sending = 'over'
       this.#error = error
+      this.#accepting?.reject(error)
       this.#waiting?.reject(error)
       this.#waiting = undefined
       this.#writer.error(error)
     }
     if (half !== 'sending' && this.#receiving === 'open') {
-      this.#receiving = 'over'
+      this.#receiving = 'failed'
       this.#received.clear()
       this.#reader.error(error)
     }
@@ -180,20 +277,21 @@ export class PeerStream implements WaypostStream {
     if (cut > 0) this.#port.give({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
     this.#port.give({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
     if (this.#sending === 'over' || !this.#port.isFull(this.id)) return undefined
-    return this.#wait()
+    return this.#wait('the peer took no more data')
   }
 
   #close(): Promise<void> | undefined {
     if (this.#sending === 'over') return undefined
-    const acknowledged = this.#wait()
+    const acknowledged = this.#wait('the peer did not take the rest of the data')
     this.#port.give({ kind: 'end', stream: this.id })
     return acknowledged
   }
 
-  #wait(): Promise<void> {
-    return new Promise((resolve, reject) => {
+  #wait(problem: string): Promise<void> {
+    const waiting = new Promise<void>((resolve, reject) => {
       this.#waiting = { resolve, reject }
     })
+    return this.hasWriteTimeout ? this.watch(waiting, problem) : waiting
   }
 
   #abort(code: number): void {
@@ -204,7 +302,9 @@ export class PeerStream implements WaypostStream {
   }
 
   #endIfOver(): void {
-    if (this.#sending === 'over' && this.#receiving !== 'open') this.#port.over(this)
+    if (this.#sending === 'open' || this.#receiving === 'open') return
+    this.#unlisten?.()
+    this.#port.over(this)
   }
 }
 

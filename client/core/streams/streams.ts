@@ -6,13 +6,14 @@ import { lacks } from '../../../protocol/core/room-client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Channels } from '../api/channels.ts'
 import { contactOf } from '../api/room-peer.ts'
-import { type IncomingStream, receiveStream } from '../api/transfers.ts'
+import { type IncomingStream, notConnectedError, receiveStream } from '../api/transfers.ts'
 import type { Contact } from '../api/types.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { Tab, WaypostStream } from '../types.ts'
 import { LinkStreams } from './link-streams.ts'
+import type { PeerStream } from './stream.ts'
 
 /** How long `close()` waits for peers to learn that streams have ended. */
 const FAREWELL_MS = 1_000
@@ -39,34 +40,37 @@ export class Streams {
 
   constructor(owner: StreamsOwner) {
     this.#owner = owner
-    owner.streamHandlers.set(CHANNEL_STREAM, (stream, from) => void this.#receiveForChannel(stream, from))
   }
 
-  openForChannel({ connectionId }: Tab, signal: AbortSignal | undefined): WaypostStream {
+  openForChannel({ connectionId }: Tab): PeerStream {
     const link = this.#owner.links.all.get(connectionId)
-    if (link === undefined) throw new WaypostError('peer-unreachable', 'the peer has left')
-    return this.open(CHANNEL_STREAM, link, signal)
+    if (link === undefined) throw notConnectedError()
+    return this.open(CHANNEL_STREAM, link)
   }
 
-  async #receiveForChannel(stream: WaypostStream, from: Tab): Promise<void> {
+  /** The channel accepts the stream, unless something on the way there refuses it. */
+  async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { views, links, channels, dropped } = this.#owner
+    let incoming: IncomingStream
     try {
-      const incoming = await receiveStream(stream)
-      const view = views.get(incoming.room)
-      if (links.blocked.has(from.id) || !links.all.get(from.connectionId)?.isMet) stream.reset()
-      else if (view !== undefined) view.receiveStream(from, incoming)
-      else if (incoming.room === '' && !lacks(from, DENIED.mail))
-        channels.receiveStream(incoming, contactOf(from))
-      else stream.reset()
-    } catch {
+      incoming = await receiveStream(stream)
+    } catch (error) {
+      if (error instanceof WaypostError) return // The stream broke off, and the opener knows why.
       dropped('malformed')
-      stream.reset()
+      return stream.refuse('malformed')
     }
+    const view = views.get(incoming.room)
+    // A blocked peer gets the same answer as a stranger.
+    if (links.blocked.has(from.id) || !from.isMet) stream.refuse('not-a-member')
+    else if (view !== undefined) view.receiveStream(from, incoming)
+    else if (incoming.room !== '') stream.refuse('not-a-member')
+    else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
+    else channels.receiveStream(incoming, contactOf(from))
   }
 
-  open(label: string, link: PeerLink, signal?: AbortSignal): WaypostStream {
+  open(label: string, link: PeerLink): PeerStream {
     link.connect()
-    return this.#of(link).open(label, signal)
+    return this.#of(link).open(label)
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
@@ -84,9 +88,19 @@ export class Streams {
     if (link.isClosed) this.#links.delete(link)
   }
 
+  /** Ends the streams of a room. Resolves when the peers that can be reached know it. */
+  async closeRoom(room: string): Promise<void> {
+    await Promise.all(
+      [...this.#links].map(([link, streams]) => {
+        const known = streams.closeRoom(room)
+        return link.isReachable ? known : undefined
+      }),
+    )
+  }
+
   /** Ends all streams. Resolves when the peers know, or after a second. Call it before the links close. */
   async close(): Promise<void> {
-    const open = [...this.#links].filter(([link, { size }]) => size > 0 && link.isReachable)
+    const open = [...this.#links].filter(([link]) => link.isReachable)
     let timer: ReturnType<typeof setTimeout> | undefined
     const timeout = new Promise<void>((resolve) => {
       timer = setTimeout(resolve, FAREWELL_MS)
@@ -106,15 +120,18 @@ export class Streams {
       {
         send: async (message) => {
           const { length } = message
-          // No time is too long for a stream.
+          // One lost message would corrupt all streams of the link, so each stream has its own timeout instead.
           await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
           this.#owner.features?.shaper?.moved(link, true, length)
         },
         turn: (share, bytes) => this.#owner.features?.shaper?.turn(link, share, bytes),
+        isReachable: () => link.isReachable,
         opened: (stream) => {
+          if (stream.label === CHANNEL_STREAM) return void this.#receiveForChannel(stream, link)
           const handler = streamHandlers.get(stream.label)
-          handler?.(stream, link)
-          return handler !== undefined
+          if (handler === undefined) return stream.refuse('unwanted')
+          stream.accept()
+          handler(stream, link)
         },
         dropped,
       },

@@ -17,11 +17,17 @@ export const STREAM_FRAME = {
   refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
   window: 0x56, // 4 stream + 4 bytes. This many more bytes may be sent
   over: 0x57, // 4 receiver's instance + 4 + 4: streams with smaller numbers have ended, of the sender and of the receiver
+  accept: 0x58, // 4 stream. The receiver will hand the stream to its application
+  confirm: 0x59, // 4 stream. The reader of the half has all of it, including its end
 } as const
 
 export const STREAM_REFUSAL = {
   unwanted: 1, // the peer has no listener for streams
   'too-many': 2, // too many streams are open
+  'not-allowed': 3, // the opener has no right to send
+  'not-a-member': 4, // the peer is not in the room, or does not know the opener as a member
+  'too-many-waiting': 5, // too many streams wait for the first listener
+  malformed: 6, // the header of the stream cannot be read
 } as const
 
 export type StreamRefusal = keyof typeof STREAM_REFUSAL
@@ -29,7 +35,7 @@ export type StreamRefusal = keyof typeof STREAM_REFUSAL
 export type StreamFrame =
   | { readonly kind: 'open'; readonly stream: number; readonly label: string }
   | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array }
-  | { readonly kind: 'end'; readonly stream: number }
+  | { readonly kind: 'end' | 'accept' | 'confirm'; readonly stream: number }
   | { readonly kind: 'reset' | 'stop'; readonly stream: number; readonly code: number }
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
   | { readonly kind: 'window'; readonly stream: number; readonly moreBytes: number }
@@ -72,6 +78,8 @@ export function writeStreamFrame(frame: StreamFrame, to: Writer): void {
       to.u32(frame.stream).u16(frame.bytes.length).bytes(frame.bytes) // The same layout as in writeDataHeader.
       return
     case 'end':
+    case 'accept':
+    case 'confirm':
       to.u32(frame.stream)
       return
     case 'reset':
@@ -110,6 +118,8 @@ function readFrame(from: Reader): StreamFrame {
     case 'data':
       return { kind, stream: from.u32(), bytes: from.bytes(from.u16()) }
     case 'end':
+    case 'accept':
+    case 'confirm':
       return { kind, stream: from.u32() }
     case 'reset':
     case 'stop':

@@ -7,6 +7,8 @@
 // 4. Each stream has at most one waiting control frame of each kind, so their number is limited.
 // 5. A stream that one side gave up also ends at the other: by its own frame, by `over`, or by a
 // new instance.
+// 6. A half is `acknowledged` only if the peer has accepted the stream, has all bytes, and had not stopped reading. The link's own
+// acknowledgement proves none of that.
 
 import type { DropReason } from '../drops.ts'
 import type { Machine } from '../machine-interface.ts'
@@ -34,8 +36,7 @@ export interface StreamsOptions {
 
 interface Unsettled {
   readonly bytes: number
-  /** Streams whose `end` is in the message. */
-  readonly ends: readonly number[]
+  readonly senders: readonly Stream[]
 }
 
 const IDS_END = 2 ** 32
@@ -53,8 +54,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   readonly #make = new MessageBuilder()
   readonly #unsettled = new Map<number, Unsettled>()
   #unsettledBytes = 0
-  /** Streams whose `end` was sent and not acknowledged yet. */
-  readonly #closing = new Set<number>()
+  /** When the link last acknowledged a message of ours. */
+  #settledAtMs = Number.NEGATIVE_INFINITY
+  /** When the last full message arrived, which shows that the peer's streams compete for the lane. */
+  #peerBusyAtMs = Number.NEGATIVE_INFINITY
   #tokens = 0
   #peer: number | undefined
   /** True if the peer has sent something since we last gave up all streams. */
@@ -102,19 +105,33 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     return { pending: found?.pendingBytes ?? 0, unread: found?.unreadBytes ?? 0 }
   }
 
+  /**
+   * Returns when the stream last made progress, for its timeout. Moving up in a queue behind other streams is progress too, so that many
+   * transfers can share a slow link. `expectsData`: the peer has promised to send, so its queue counts as well as ours.
+   */
+  progressAtMs(id: number, expectsData: boolean): number {
+    const stream = this.#streams.get(id)
+    if (stream === undefined) return Number.NEGATIVE_INFINITY
+    const isInOurQueue = stream.ready || stream.openDue !== undefined || stream.unsettledMessages > 0
+    const ours = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
+    const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
+    return isInTheirQueue ? Math.max(ours, this.#peerBusyAtMs) : ours
+  }
+
   receive(input: StreamsInput, nowMs: number): readonly StreamsEffect[] {
     this.#effects = []
-    this.#receive(input)
+    this.#receive(input, nowMs)
     this.#pump(nowMs)
     return this.#effects
   }
 
-  #receive(input: StreamsInput): void {
+  #receive(input: StreamsInput, nowMs: number): void {
     switch (input.kind) {
       case 'message':
+        if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) this.#peerBusyAtMs = nowMs
         return this.#message(input.message)
       case 'settled':
-        return this.#settled(input.token)
+        return this.#settled(input.token, nowMs)
       case 'abandoned':
         return this.#abandoned()
       case 'wake':
@@ -144,13 +161,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#make.offer(stream)
       case 'reset':
         if (stream.sending === 'done') return
-        this.#breakOff(stream, input.code)
-        return this.#make.tell(stream)
+        // Once the `end` is on its way, the peer keeps the data.
+        this.#breakOff(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
+        this.#make.tell(stream)
+        return this.#forgetIfOver(stream)
       case 'stop':
-        if (stream.receiving === 'open') stream.stopDue = input.code
+        if (stream.receiving === 'open' || stream.confirmDue) stream.stopDue = input.code
         stream.breakOffReceiving()
         this.#make.tell(stream)
         return this.#forgetIfOver(stream)
+      case 'accept':
+        stream.isAccepted = stream.acceptDue = true
+        return this.#make.tell(stream)
       case 'refuse':
         this.#forget(stream)
         return this.#refuse(stream.id, input.reason)
@@ -203,7 +225,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         if (stream.receiving === 'done') return this.#drop('stale')
         stream.receiving = 'done'
         stream.windowDue = false
-        this.#do({ kind: 'ended', stream: stream.id })
+        stream.confirmDue = true
+        this.#make.tell(stream)
+        return this.#do({ kind: 'ended', stream: stream.id })
+      case 'accept':
+        if (!stream.mine || stream.isAccepted) return this.#drop('unexpected')
+        stream.isAccepted = true
+        return this.#do({ kind: 'accepted', stream: stream.id })
+      case 'confirm':
+        if (stream.sending !== 'unconfirmed')
+          return this.#drop(stream.sending === 'done' ? 'stale' : 'unexpected')
+        stream.sending = 'done'
+        this.#do({ kind: 'acknowledged', stream: stream.id })
         return this.#forgetIfOver(stream)
       case 'reset':
         if (stream.receiving === 'done') return this.#drop('stale')
@@ -266,9 +299,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   #over({ instance, mineBelow, yoursBelow }: Extract<StreamFrame, { kind: 'over' }>): void {
     const mineToo = instance === this.#instance // Numbers of another instance do not concern our streams.
-    for (const id of [...this.#streams.keys(), ...this.#closing]) {
-      const theirs = id % 2 === this.#firstOfPeer
-      if (theirs ? id < mineBelow : mineToo && id < yoursBelow) this.#lose(id)
+    for (const stream of this.#streams.values()) {
+      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow) this.#lose(stream)
     }
     if (mineBelow % 2 === this.#firstOfPeer) this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
   }
@@ -289,14 +321,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #loseAll(): void {
-    for (const id of [...this.#streams.keys(), ...this.#closing]) this.#lose(id)
+    for (const stream of this.#streams.values()) this.#lose(stream)
     this.#make.clear()
   }
 
-  #lose(id: number): void {
-    const stream = this.#streams.get(id)
-    if (stream !== undefined) this.#forget(stream)
-    if (stream !== undefined || this.#closing.has(id)) this.#fail(id, 'both', { why: 'lost' })
+  #lose(stream: Stream): void {
+    this.#forget(stream)
+    this.#fail(stream.id, 'both', { why: 'lost' })
   }
 
   #forgetIfOver(stream: Stream): void {
@@ -326,30 +357,31 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       const made = this.#make.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
       if (made === undefined) return
       this.#helloDue = false
-      const { message, ends, drained, maybeEnded } = made
+      const { message, senders, drained, maybeEnded } = made
       if (message.length === STREAMS_MESSAGE_BYTES_MAX) this.wakeAtMs = nowMs + 1
       const token = ++this.#tokens
-      this.#unsettled.set(token, { bytes: message.length, ends })
+      this.#unsettled.set(token, { bytes: message.length, senders })
       this.#unsettledBytes += message.length
       this.#do({ kind: 'send', token, message })
-      for (const stream of ends) this.#closing.add(stream)
+      for (const stream of senders) stream.unsettledMessages++
       for (const stream of drained) this.#do({ kind: 'drained', stream })
       for (const stream of maybeEnded) this.#forgetIfOver(stream)
     }
   }
 
-  #settled(token: number): void {
+  #settled(token: number, nowMs: number): void {
     const unsettled = this.#unsettled.get(token)
     if (unsettled === undefined) return
     this.#unsettled.delete(token)
     this.#unsettledBytes -= unsettled.bytes
-    for (const stream of unsettled.ends) {
-      if (this.#closing.delete(stream)) this.#do({ kind: 'acknowledged', stream })
+    this.#settledAtMs = nowMs
+    for (const stream of unsettled.senders) {
+      stream.unsettledMessages--
+      stream.settledAtMs = nowMs
     }
   }
 
   #fail(stream: number, half: 'sending' | 'receiving' | 'both', failure: Failure): void {
-    if (half !== 'receiving') this.#closing.delete(stream)
     this.#do({ kind: 'failed', stream, half, failure })
   }
 

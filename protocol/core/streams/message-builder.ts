@@ -17,8 +17,8 @@ import type { Stream } from './stream.ts'
 
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
-/** The longest control frames of one stream: its opening, and three frames of nine bytes. */
-const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27
+/** The longest control frames of one stream: its opening, three frames of nine bytes, and two of five. */
+const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
 /** Ended streams that can stay in a queue before it is cleaned up. */
 const GONE_MAX = 1_024
@@ -27,8 +27,8 @@ const SMALL_BYTES = 256
 
 export interface BuiltMessage {
   readonly message: Uint8Array
-  /** Streams whose `end` is in the message. */
-  readonly ends: readonly number[]
+  /** Streams whose opening, data or end is in the message. */
+  readonly senders: readonly Stream[]
   /** Streams that were full and can be written to again. */
   readonly drained: readonly number[]
   /** Streams that may have ended. */
@@ -37,7 +37,7 @@ export interface BuiltMessage {
 
 interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
-  readonly ends: number[]
+  readonly senders: Stream[]
   readonly drained: number[]
   readonly maybeEnded: Stream[]
 }
@@ -89,7 +89,7 @@ export class MessageBuilder {
     const waits = how.patient && this.#mayWait()
     const isLarge = !waits && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
-    const draft: Draft = { writer, ends: [], drained: [], maybeEnded: [] }
+    const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
     writeStreamsHeader(from, to, writer)
     if (this.over !== undefined) writeStreamFrame(this.over, writer)
     this.over = undefined
@@ -108,12 +108,13 @@ export class MessageBuilder {
   }
 
   /** Returns false if a frame did not fit. Then no data follows, because the opening of a stream must come first. */
-  #writeControlFrames({ writer, maybeEnded }: Draft): boolean {
+  #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false
       this.#urgent.shift()
       stream.urgent = false
       if (stream.gone) continue
+      if (stream.openDue !== undefined) senders.push(stream)
       this.#tellAll(stream, writer)
       maybeEnded.push(stream)
     }
@@ -123,11 +124,16 @@ export class MessageBuilder {
   #tellAll(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
     if (openDue !== undefined) writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
+    if (stream.acceptDue) writeStreamFrame({ kind: 'accept', stream: id }, writer)
+    if (stream.confirmDue && stream.mayConfirm) {
+      writeStreamFrame({ kind: 'confirm', stream: id }, writer)
+      stream.confirmDue = false
+    }
     if (resetDue !== undefined) writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
     if (stopDue !== undefined) writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
     if (stream.windowDue) writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
     stream.openDue = stream.resetDue = stream.stopDue = undefined
-    stream.windowDue = false
+    stream.windowDue = stream.acceptDue = false
   }
 
   #mayWait(): boolean {
@@ -147,7 +153,7 @@ export class MessageBuilder {
   }
 
   /** Returns false if the message is full. The turn goes on in the next one. */
-  #writeTurn(stream: Stream, { writer, ends, drained, maybeEnded }: Draft): boolean {
+  #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
     if (stream.turnBytes === 0) stream.turnBytes = TURN_BYTES
     const space = STREAMS_MESSAGE_BYTES_MAX - writer.length - DATA_HEADER_BYTES
     if (space <= 0) return false
@@ -157,14 +163,14 @@ export class MessageBuilder {
       writeDataHeader(stream.id, bytes, writer)
       stream.moveTo(writer, bytes)
       stream.turnBytes -= bytes
+      senders.push(stream)
       if (full && !stream.full) drained.push(stream.id)
     }
     if (stream.endReady) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < END_BYTES) return false
       writeStreamFrame({ kind: 'end', stream: stream.id }, writer)
-      stream.sending = 'done'
-      ends.push(stream.id)
-      maybeEnded.push(stream)
+      stream.sending = 'unconfirmed'
+      senders.push(stream)
       return true
     }
     return stream.sendableBytes === 0 || stream.turnBytes === 0

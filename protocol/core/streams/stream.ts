@@ -21,15 +21,27 @@ export interface GrowthPool {
 export class Stream {
   readonly id: number
   readonly mine: boolean
-  /** `ending`: the application has written everything, and some of it still waits. */
-  sending: 'open' | 'ending' | 'done' = 'open'
+  /**
+   * `ending`: the application has written everything, and some of it still waits. `unconfirmed`: the `end` was sent, and the peer has not
+   * answered it yet.
+   */
+  sending: 'open' | 'ending' | 'unconfirmed' | 'done' = 'open'
   receiving: 'open' | 'done' = 'open'
+  /** True once the side that did not open the stream has accepted it. */
+  isAccepted = false
+  /** Messages with this stream's opening, data or end that the link has not acknowledged yet. */
+  unsettledMessages = 0
+  /** When the link last acknowledged such a message. */
+  settledAtMs = Number.NEGATIVE_INFINITY
 
   // Control frames that must still be sent.
   openDue: string | undefined
   resetDue: number | undefined
   stopDue: number | undefined
   windowDue = false
+  acceptDue = false
+  /** Waits until the stream is accepted. */
+  confirmDue = false
 
   /** Queued to send control frames. */
   urgent = false
@@ -124,16 +136,23 @@ export class Stream {
     return true
   }
 
-  /** Returns true if it is time to give the peer more window: before it must wait, but not for every byte. */
+  /**
+   * Returns true if it is time to give the peer more window: before it must wait, but not for every byte. A peer that already waits learns
+   * of every read, because otherwise it could not tell a slow reader from one that has stopped.
+   */
   read(bytes: number): boolean {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
-    return this.receiving === 'open' && this.#grantableBytes >= this.#windowBytes / 2
+    return this.receiving === 'open' && (this.#isHalfRead || this.#remainingBytes === 0)
   }
 
-  /** Returns how many more bytes the peer may send. Grows the window if it was used. */
+  get #isHalfRead(): boolean {
+    return this.#grantableBytes >= this.#windowBytes / 2
+  }
+
+  /** Returns how many more bytes the peer may send. Grows the window if the reader keeps up. */
   grant(): number {
     const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
-    const growth = Math.min(grown - this.#windowBytes, this.#pool.bytes)
+    const growth = this.#isHalfRead ? Math.min(grown - this.#windowBytes, this.#pool.bytes) : 0
     this.#windowBytes += growth
     this.#pool.bytes -= growth
     const moreBytes = this.#grantableBytes
@@ -146,6 +165,7 @@ export class Stream {
     this.receiving = 'done'
     this.#unreadBytes = 0
     this.windowDue = false
+    this.confirmDue = false
   }
 
   /** Returns what its window had grown by to the other streams. */
@@ -158,17 +178,24 @@ export class Stream {
     return this.#windowBytes - this.#remainingBytes - this.#unreadBytes
   }
 
+  get mayConfirm(): boolean {
+    return this.mine || this.isAccepted
+  }
+
   get owes(): boolean {
     return (
       this.openDue !== undefined ||
       this.resetDue !== undefined ||
       this.stopDue !== undefined ||
-      this.windowDue
+      this.windowDue ||
+      this.acceptDue ||
+      (this.confirmDue && this.mayConfirm)
     )
   }
 
   /** True if both halves have ended and nothing is left to send. */
   get over(): boolean {
-    return this.sending === 'done' && this.receiving === 'done' && this.#unreadBytes === 0 && !this.owes
+    const hasEnded = this.sending === 'done' && this.receiving === 'done'
+    return hasEnded && this.#unreadBytes === 0 && !this.owes && !this.confirmDue
   }
 }

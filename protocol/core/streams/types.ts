@@ -14,6 +14,8 @@ export type StreamsInput =
   | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
   /** The application does not want to read more. */
   | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
+  /** The answer to `opened`, unless it is `refuse`. The peer's `end` is not confirmed before this. */
+  | { readonly kind: 'accept'; readonly stream: number }
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
   /** The application has read this many bytes. */
   | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
@@ -33,13 +35,15 @@ export type Failure =
 export type StreamsEffect =
   | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
+  /** The peer has accepted a stream that we opened. */
+  | { readonly kind: 'accepted'; readonly stream: number }
   /** A copy, which the receiver may keep. */
   | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
   /** The peer has sent everything. */
   | { readonly kind: 'ended'; readonly stream: number }
   /** Most written data was sent, so more can be written. */
   | { readonly kind: 'drained'; readonly stream: number }
-  /** The peer has received our whole half, with its end. */
+  /** The peer has our whole half, with its end, and keeps it for its application. */
   | { readonly kind: 'acknowledged'; readonly stream: number }
   | {
       readonly kind: 'failed'

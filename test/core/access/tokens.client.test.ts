@@ -129,7 +129,7 @@ it('spectator: receives, but cannot send or show presence, even with a modified 
     )
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   clientOf(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
-  expect(await sendAll()).toEqual(['none', 'reset', 'none', 'reset'])
+  expect(await sendAll()).toEqual(['none', 'not-allowed', 'none', 'not-allowed'])
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')
   expect(received).toEqual([])

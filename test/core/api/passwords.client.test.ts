@@ -211,11 +211,7 @@ it('a peer that only a feature met delivers no message, broadcast or stream to t
     .rooms.get(name)!
     .broadcast(encodeCbor(['', 'chat'], 'message'))
   await drops(ada, 'stranger').toBe(2)
-  const reading = eve
-    .channel('chat')
-    .open({ to: ada.id })
-    .then(({ readable }) => readable.getReader().read())
-  expect(await codeOf(reading)).toBe('reset')
+  expect(await codeOf(eve.channel('chat').open({ to: ada.id }))).toBe('declined')
   expect(inbox).toEqual([])
 })
 

@@ -1,11 +1,9 @@
-// Files and streams on channels, between Node clients and a real edge. Also false headers from a
-// hostile sender.
+// Files and streams on channels, between Node clients and a real edge. transfers.test.ts has the timeouts and hostile senders.
 
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { receiveStream } from '../../../client/core/api/transfers.ts'
-import type { ByteStream, IncomingFile, Room } from '../../../client/index.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
-import { codeOf, openRoom } from '../../support/clients.ts'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import type { ByteStream, FileFailure, Room, Waypost, WaypostError } from '../../../client/index.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 let edge: LocalEdge
@@ -84,44 +82,109 @@ describe('stream', () => {
   })
 })
 
-describe('stream from a hostile sender', () => {
-  const streamOf = (...chunks: Uint8Array<ArrayBuffer>[]): ByteStream => ({
-    readable: new ReadableStream({
-      start: (controller) => {
-        for (const chunk of chunks) controller.enqueue(chunk)
-        controller.close()
-      },
-    }),
-    writable: new WritableStream(),
-    reset: () => {},
-  })
-  const header = (...values: unknown[]) => {
-    const bytes = encodeCbor(values, 'header')
-    return Uint8Array.of(bytes.length >> 8, bytes.length & 255, ...bytes)
+describe('success means delivery', () => {
+  const pair = async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+    const [ada, bob] = rooms as [Room, Room]
+    return { ada, bob, to: clients[1]!.id, clients: clients as [Waypost, Waypost] }
   }
-  const announced = async (file: unknown, ...chunks: Uint8Array<ArrayBuffer>[]) =>
-    (await receiveStream(streamOf(header('room', 'files', file), ...chunks))).file as IncomingFile
+  const sendText = async (room: Room, to: string, text: string) =>
+    new Blob([text]).stream().pipeTo((await room.channel('bytes').open({ to })).writable)
 
-  it('file: is rejected if it has more or fewer bytes than announced', async () => {
-    const file = { name: 'a', type: '', size: 5 }
-    expect((await (await announced(file, bytesOf(3), bytesOf(2))).accept()).size).toBe(5)
-    expect(await codeOf((await announced(file, bytesOf(3), bytesOf(3))).accept())).toBe('unverified')
-    expect(await codeOf((await announced(file, bytesOf(4))).accept())).toBe('unverified')
+  it('fails a tiny stream when too many already wait for a listener, and delivers all others after the sender has closed', async () => {
+    const { ada, bob, to, clients } = await pair()
+    const texts = Array.from({ length: 16 }, (_, i) => `stream ${i}`)
+    for (const text of texts) await sendText(ada, to, text)
+    expect(await codeOf(sendText(ada, to, 'one too many'))).toBe('declined')
+    await clients[0].close()
+    await expect.poll(() => bob.peers).toEqual([])
+    const received: Promise<string>[] = []
+    bob.channel('bytes').on('stream', ({ readable }) => void received.push(new Response(readable).text()))
+    await expect.poll(() => Promise.all(received)).toEqual(texts)
   })
 
-  it('file: its name cannot contain a folder', async () => {
-    for (const name of ['../../etc/passwd', 'C:\\windows\\passwd', 'passwd'])
-      expect((await announced({ name, type: '', size: 0 })).name).toBe('passwd')
+  it('forgets offers that were withdrawn while they waited for a listener', async () => {
+    const { ada, bob, to } = await pair()
+    const offer = (name: string, options = {}) =>
+      ada.channel('files').sendFile(new File([], name), { to, ...options })
+    const expired = Array.from({ length: 16 }, () => codeOf(offer('expired', { timeoutMs: 200 })))
+    expect(new Set(await Promise.all(expired))).toEqual(new Set(['timeout']))
+    const sending = offer('fresh')
+    await sendText(ada, to, 'The fresh offer arrives before this stream.')
+    const names: string[] = []
+    bob.channel('files').on('file', async (file) => void names.push((await file.accept()).name))
+    await sending
+    await expect.poll(() => names).toEqual(['fresh'])
   })
 
-  it.each([
-    ['no header', [bytesOf(1)]],
-    ['a header without end', [Uint8Array.of(255, 255), ...Array.from({ length: 9 }, () => bytesOf(1_000))]],
-    ['a header that is no CBOR', [Uint8Array.of(0, 2, 255, 255)]],
-    ['a file without a size', [header('room', 'files', { name: 'a', type: '' })]],
-    ['a file of a negative size', [header('room', 'files', { name: 'a', type: '', size: -1 })]],
-    ['a room that is no text', [header(1, 'files')]],
-  ])('stream: is refused if it has %s', async (_, chunks) => {
-    await expect(receiveStream(streamOf(...(chunks as Uint8Array<ArrayBuffer>[])))).rejects.toThrow()
+  it('rejects a file to everyone if a peer that accepted it fails, and names that peer', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+    const [ada, bob, eve] = rooms as [Room, Room, Room]
+    const received = new Promise<File>((resolve) =>
+      bob.channel('files').on('file', (file) => resolve(file.accept())),
+    )
+    const stop = new AbortController()
+    const aborted = new Promise((resolve) =>
+      eve
+        .channel('files')
+        .on('file', (file) =>
+          resolve(codeOf(file.accept({ signal: stop.signal, onProgress: () => stop.abort() }))),
+        ),
+    )
+    const error: WaypostError = await ada
+      .channel('files')
+      .sendFile(new Blob([bytesOf(300_000)]))
+      .catch((error) => error)
+    expect(error.message).toContain(clients[2]!.id)
+    expect((error.cause as FileFailure[]).map(({ peer, error }) => [peer, error.code])).toEqual([
+      [clients[2]!.id, 'reset'],
+    ])
+    expect([(await received).size, await aborted]).toEqual([300_000, 'aborted'])
+  })
+
+  it.each(['room', 'client'])(
+    'confirms a file even if the receiver closes its %s as soon as it has it',
+    async (what) => {
+      const { ada, bob, to, clients } = await pair()
+      bob.channel('files').on('file', async (file) => {
+        await file.accept()
+        await (what === 'room' ? bob : clients[1]).close()
+      })
+      expect(await codeOf(ada.channel('files').sendFile(new Blob([bytesOf(100_000)]), { to }))).toBe('none')
+    },
+  )
+
+  it('ends the streams of a room on both sides when the room is closed, including those that wait for a listener', async () => {
+    const { ada, bob, to, clients } = await pair()
+    const waiting = await ada.channel('nobody listens').open({ to })
+    const own = await bob.channel('bytes').open({ to: clients[0].id })
+    const readError = ({ readable }: ByteStream) => codeOf(readable.getReader().read())
+    const errors = Promise.all([readError(waiting), readError(own)])
+    await bob.close()
+    expect(await errors).toEqual(['reset', 'closed'])
+  })
+
+  it('does not advise mail when a file is sent to a peer that is offline', async () => {
+    const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
+    const sending = ada.channel('files').sendFile(new Blob([]), { to: bob.id })
+    await expect(sending).rejects.toMatchObject({
+      code: 'peer-unreachable',
+      message: expect.not.stringContaining('mail'),
+    })
+  })
+
+  it('finishes a file although the receiver reconnects in the middle of it', { tags: ['slow'] }, async () => {
+    const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
+    onTestFinished(() => proxy.close())
+    const [sender, receiver, name] = [await openClient(edge.url), await openClient(proxy.url), newRoom()]
+    const [bob, ada] = [await receiver.join(name), await sender.join(name)]
+    let cuts = 0
+    const onProgress = (fraction: number) => fraction > 0.01 && cuts++ === 0 && proxy.cut()
+    const received = new Promise<File>((resolve) =>
+      bob.channel('files').on('file', (file) => resolve(file.accept({ onProgress }))),
+    )
+    const bytes = bytesOf(1_000_000)
+    await ada.channel('files').sendFile(new Blob([bytes]), { to: receiver.id })
+    expect(Buffer.from(await (await received).arrayBuffer()).equals(bytes)).toBe(true)
   })
 })

@@ -61,7 +61,8 @@ describe('peer that exceeds a window', () => {
   it('window: does not grow for data that was not read', () => {
     const victim = new Victim()
     victim.hears([open(0), data(0, STREAM_WINDOW_BYTES_MIN)])
-    expect(of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')).toEqual([])
+    const [grant] = of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')
+    expect(decodeStreams(grant!.message).frames).toEqual([{ kind: 'window', stream: 0, moreBytes: 100 }])
     expect(drops(victim.hears([data(0, 101)]))).toEqual(['over-window'])
   })
 })
@@ -209,7 +210,7 @@ describe('invalid messages', () => {
     const id = fc.integer({ min: 0, max: 12 })
     const frame: fc.Arbitrary<StreamFrame> = fc.oneof(
       id.map(open),
-      fc.record({ kind: fc.constantFrom('end' as const), stream: id }),
+      fc.record({ kind: fc.constantFrom('end' as const, 'accept' as const, 'confirm' as const), stream: id }),
       fc.tuple(id, fc.integer({ min: 0, max: 9_000 })).map(([stream, length]) => data(stream, length)),
       fc.record({ kind: fc.constantFrom('reset' as const, 'stop' as const), stream: id, code: fc.nat() }),
       fc.record({ kind: fc.constant('window' as const), stream: id, moreBytes: fc.nat() }),

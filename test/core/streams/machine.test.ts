@@ -136,6 +136,16 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
+  it('does not acknowledge an end that crosses the stop of its reader', () => {
+    const id = opened(a)
+    streams.world.after(100)
+    a.writes(id, 5)
+    a.ends(id)
+    b.stops(id, 9)
+    streams.world.after(100)
+    expect(knows(a, id).out).toMatchObject({ acknowledged: false, failed: [{ why: 'stop', code: 9 }, {}] })
+  })
+
   it('unwanted stream: is refused', () => {
     b.refusing = true
     const id = opened(a)

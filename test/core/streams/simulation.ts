@@ -171,6 +171,8 @@ export class Streamer {
           return this.give({ kind: 'refuse', stream: effect.stream, reason: 'unwanted' })
         }
         this.known.set(effect.stream, this.#world.entryOfOther(this, effect.stream, effect.label))
+        return this.give({ kind: 'accept', stream: effect.stream })
+      case 'accepted':
         return
       case 'drop':
         this.drops.push(effect.reason)
@@ -213,9 +215,8 @@ export class Streamer {
       case 'acknowledged':
         if (!half || out.acknowledged || !out.ended)
           throw new Error('an end acknowledged that was not, or twice')
-        // A reset may have come too late, after the end was sent.
-        if (out.failed[0] !== undefined && out.failed[0].why !== 'reset')
-          throw new Error('acknowledged though failed')
+        if (out.failed[0] !== undefined) throw new Error('acknowledged though failed')
+        if (!out.sawEnd) throw new Error('acknowledged, but the reader does not have everything')
         out.acknowledged = true
         return
       case 'drained':

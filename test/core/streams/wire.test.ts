@@ -9,6 +9,7 @@ import {
   STREAM_FRAME,
   STREAM_REFUSAL,
   type StreamFrame,
+  type StreamRefusal,
   writeStreamFrame,
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
@@ -40,12 +41,14 @@ const FRAMES: { readonly [Kind in StreamFrame['kind']]: fc.Arbitrary<StreamFrame
   open: fc.record({ kind: fc.constant('open' as const), stream: u32, label }),
   data: fc.record({ kind: fc.constant('data' as const), stream: u32, bytes }),
   end: fc.record({ kind: fc.constant('end' as const), stream: u32 }),
+  accept: fc.record({ kind: fc.constant('accept' as const), stream: u32 }),
+  confirm: fc.record({ kind: fc.constant('confirm' as const), stream: u32 }),
   reset: fc.record({ kind: fc.constant('reset' as const), stream: u32, code: u32 }),
   stop: fc.record({ kind: fc.constant('stop' as const), stream: u32, code: u32 }),
   refuse: fc.record({
     kind: fc.constant('refuse' as const),
     stream: u32,
-    reason: fc.constantFrom('unwanted' as const, 'too-many' as const),
+    reason: fc.constantFrom(...(Object.keys(STREAM_REFUSAL) as StreamRefusal[])),
   }),
   window: fc.record({ kind: fc.constant('window' as const), stream: u32, moreBytes: u32 }),
   over: fc.record({ kind: fc.constant('over' as const), instance: u32, mineBelow: u32, yoursBelow: u32 }),
@@ -103,8 +106,17 @@ describe('frame numbers', () => {
       refuse: 0x55,
       window: 0x56,
       over: 0x57,
+      accept: 0x58,
+      confirm: 0x59,
     })
-    expect(STREAM_REFUSAL).toEqual({ unwanted: 1, 'too-many': 2 })
+    expect(STREAM_REFUSAL).toEqual({
+      unwanted: 1,
+      'too-many': 2,
+      'not-allowed': 3,
+      'not-a-member': 4,
+      'too-many-waiting': 5,
+      malformed: 6,
+    })
     const taken = new Set<number>(Object.values(FRAME))
     for (const number of Object.values(STREAM_FRAME)) expect(taken.has(number)).toBe(false)
   })

@@ -1,0 +1,295 @@
+// The timeouts of files and streams, and hostile senders. Two real stream hosts talk over a simulated link, in virtual time.
+
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import {
+  type IncomingStream,
+  openStream,
+  receiveStream,
+  sendFile,
+} from '../../../client/core/api/transfers.ts'
+import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
+import type { Tab } from '../../../client/core/types.ts'
+import type { IncomingFile, Transfer } from '../../../client/index.ts'
+import { WaypostError } from '../../../protocol/core/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
+import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
+afterEach(() => void vi.useRealTimers())
+
+const BOB = { id: 'bob', connectionId: 'bob' } as Tab
+const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
+const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+
+/** Ada sends to Bob over a link that delivers in order, at a given rate, unless it is down. */
+class Pair {
+  /** `silent`: nothing arrives, but the link has not noticed. */
+  state: 'up' | 'silent' | 'reconnecting' = 'up'
+  bytesPerMs = 10_000
+  readonly incoming: IncomingStream[] = []
+  readonly ada: LinkStreams = this.#host(true, () => this.bob)
+  readonly bob: LinkStreams = this.#host(false, () => this.ada)
+  readonly #owner = {
+    room: 'room',
+    everyone: [BOB],
+    tabOf: () => BOB,
+    checkRight: () => {},
+    openStream: async () => this.ada.open('channel'),
+  }
+
+  open(options: Transfer = {}) {
+    return openStream(this.#owner, 'bytes', { to: 'bob', ...options })
+  }
+
+  /** Sends a file whose bytes need no real time to be read. */
+  send(size: number, options: Transfer = {}) {
+    const stream = () => streamOf(new Uint8Array(size))
+    const file = Object.defineProperties(new Blob([]), { size: { value: size }, stream: { value: stream } })
+    return this.sendBlob(file, options)
+  }
+
+  sendBlob(file: Blob, options: Transfer = {}) {
+    return outcomeOf(sendFile(this.#owner, 'files', file, { to: 'bob', ...options }))
+  }
+
+  async offer(): Promise<IncomingFile> {
+    await pass(100)
+    return this.incoming.shift()!.file!
+  }
+
+  async opened(options: Transfer = {}) {
+    const opening = this.open(options)
+    await pass(100)
+    return [await opening, this.incoming.shift()!.stream] as const
+  }
+
+  #host(even: boolean, other: () => LinkStreams): LinkStreams {
+    let queue = Promise.resolve()
+    return new LinkStreams(
+      { peer: BOB.id, even },
+      {
+        send: (message) => {
+          queue = queue.then(async () => {
+            await sleep(1 + message.length / this.bytesPerMs)
+            while (this.state !== 'up') await sleep(1_000)
+            other().message(message)
+          })
+          return queue
+        },
+        turn: () => undefined,
+        isReachable: () => this.state !== 'reconnecting',
+        opened: (stream) =>
+          receiveStream(stream).then(
+            (incoming) => {
+              stream.accept()
+              this.incoming.push(incoming)
+            },
+            () => stream.refuse('malformed'),
+          ),
+        dropped: () => {},
+      },
+    )
+  }
+}
+
+function streamOf(...chunks: Uint8Array[]): ReadableStream<Uint8Array> {
+  return new ReadableStream({
+    start: (controller) => {
+      for (const chunk of chunks) controller.enqueue(chunk)
+      controller.close()
+    },
+  })
+}
+
+/** `is` is 'pending', 'resolved', or the code of the WaypostError. */
+function outcomeOf(promise: Promise<unknown>): { is: unknown } {
+  const outcome: { is: unknown } = { is: 'pending' }
+  promise.then(
+    () => Object.assign(outcome, { is: 'resolved' }),
+    (error) => Object.assign(outcome, { is: error instanceof WaypostError ? error.code : error }),
+  )
+  return outcome
+}
+
+const drain = (readable: ReadableStream<Uint8Array>, pauseMs = 0) =>
+  outcomeOf(
+    readable.pipeTo(new WritableStream({ write: async () => void (pauseMs && (await sleep(pauseMs))) })),
+  )
+
+describe('a file', () => {
+  it('times out on both sides if nobody answers the offer', async () => {
+    const pair = new Pair()
+    const sending = pair.send(10)
+    const offer = await pair.offer()
+    await pass(DEFAULT_TIMEOUT_MS - 1_000)
+    expect(sending.is).toBe('pending')
+    await pass(1_000)
+    expect(sending.is).toBe('timeout')
+    await expect(offer.accept()).rejects.toMatchObject({ code: 'timeout' })
+  })
+
+  it('waits for a person to accept for as long as timeoutMs allows', async () => {
+    const pair = new Pair()
+    const sending = pair.send(10, { timeoutMs: 300_000 })
+    const offer = await pair.offer()
+    await pass(299_000)
+    const receiving = drain(offer.stream())
+    await pass(100)
+    expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
+  })
+
+  it('times out on both sides when the link goes silent, each after its own timeoutMs', async () => {
+    const pair = new Pair()
+    const sending = pair.send(1_000_000, { timeoutMs: 5_000 })
+    const onProgress = () => Object.assign(pair, { state: 'silent' })
+    const receiving = drain((await pair.offer()).stream({ onProgress }))
+    await pass(5_100)
+    expect([sending.is, receiving.is]).toEqual(['timeout', 'pending'])
+    await pass(DEFAULT_TIMEOUT_MS - 5_000)
+    expect(receiving.is).toBe('timeout')
+  })
+
+  it('survives a reconnect that is noticed late and takes nearly the whole grace period', async () => {
+    const pair = new Pair()
+    const sending = pair.send(1_000_000)
+    const onProgress = vi.fn().mockImplementationOnce(() => Object.assign(pair, { state: 'silent' }))
+    const receiving = drain((await pair.offer()).stream({ onProgress }))
+    await pass(14_000)
+    pair.state = 'reconnecting'
+    await pass(29_000)
+    pair.state = 'up'
+    await pass(2_000)
+    expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
+  })
+
+  it('does not time out while a slow reader keeps reading, even after the window has grown', async () => {
+    const pair = new Pair()
+    const sending = pair.send(6_000_000)
+    const receiving = drain((await pair.offer()).stream(), 10_000)
+    await pass(3_000_000)
+    expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
+  })
+
+  it('does not time out while it waits its turn behind other files on a slow link', async () => {
+    const pair = new Pair()
+    const outcomes = Array.from({ length: 30 }, () => pair.send(200_000))
+    await pass(1_000)
+    pair.bytesPerMs = 30
+    outcomes.push(...pair.incoming.map(({ file }) => drain(file!.stream())))
+    await pass(300_000)
+    expect(outcomes.map(({ is }) => is)).toEqual(Array(60).fill('resolved'))
+  })
+
+  it('fails at the receiver too if the sender cannot read it', async () => {
+    const pair = new Pair()
+    const stream = () => new ReadableStream({ pull: (controller) => controller.error(new Error('deleted')) })
+    const sending = pair.sendBlob(Object.assign(new Blob(['gone']), { stream }))
+    const receiving = drain((await pair.offer()).stream())
+    await pass(100)
+    expect([sending.is, receiving.is]).toEqual(['storage-failed', 'reset'])
+  })
+
+  it('makes accept() reject with the real cause, which Chromium hides behind "Failed to fetch"', async () => {
+    const { blob } = Response.prototype
+    using _ = vi.spyOn(Response.prototype, 'blob').mockImplementation(function (this: Response) {
+      return blob.call(this).catch(() => Promise.reject(new TypeError('Failed to fetch')))
+    })
+    const pair = new Pair()
+    pair.send(10)
+    const accepting = (await pair.offer()).accept()
+    pair.bob.abandoned()
+    await expect(accepting).rejects.toMatchObject({
+      code: 'peer-unreachable',
+      hint: expect.stringContaining('do not resume'),
+    })
+  })
+})
+
+describe('a stream', () => {
+  it('does not open if the peer never answers', async () => {
+    const pair = new Pair()
+    pair.state = 'silent'
+    const opening = outcomeOf(pair.open({ timeoutMs: 2_000 }))
+    await pass(2_001)
+    expect(opening.is).toBe('timeout')
+  })
+
+  it('stays open while it is idle, and holds no timer', async () => {
+    const [ours, theirs] = await new Pair().opened({ timeoutMs: 1_000 })
+    const receiving = drain(theirs.readable)
+    await pass(3_600_000)
+    expect(vi.getTimerCount()).toBe(0)
+    const sending = outcomeOf(streamOf(new Uint8Array(5)).pipeTo(ours.writable))
+    await pass(100)
+    expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
+  })
+
+  it('times out when its reader has stopped, but keeps the half that it has confirmed', async () => {
+    const [ours, theirs] = await new Pair().opened()
+    const request = outcomeOf(streamOf(new Uint8Array(5)).pipeTo(ours.writable))
+    theirs.timeoutMs = 60_000
+    const answer = outcomeOf(streamOf(new Uint8Array(1_000_000)).pipeTo(theirs.writable))
+    await pass(59_000)
+    expect([request.is, answer.is]).toEqual(['resolved', 'pending'])
+    await pass(2_000)
+    expect(answer.is).toBe('timeout')
+    await expect(ours.readable.getReader().read()).rejects.toMatchObject({ code: 'timeout' })
+    expect((await theirs.readable.getReader().read()).value).toHaveLength(5)
+  })
+
+  it('fails to close if the peer reset it while the last bytes were on their way', async () => {
+    const [ours, theirs] = await new Pair().opened()
+    const writer = ours.writable.getWriter()
+    await writer.write(new Uint8Array(5))
+    const closing = outcomeOf(writer.close())
+    theirs.reset()
+    await pass(100)
+    expect(closing.is).toBe('reset')
+  })
+})
+
+describe('a hostile sender', () => {
+  const header = (...values: unknown[]) => {
+    const bytes = encodeCbor(values, 'header')
+    return Uint8Array.of(bytes.length >> 8, bytes.length & 255, ...bytes)
+  }
+  const announce = async (file: unknown, ...chunks: Uint8Array[]) => {
+    const pair = new Pair()
+    const writer = pair.ada.open('channel').writable.getWriter()
+    await writer.write(header('room', 'files', file))
+    const offer = await pair.offer()
+    for (const chunk of chunks) await writer.write(chunk)
+    outcomeOf(writer.close())
+    await pass(100)
+    return offer
+  }
+
+  it('cannot deliver more or fewer bytes than it announced', async () => {
+    const accept = async (...lengths: number[]) =>
+      (
+        await announce({ name: 'a', type: '', size: 5 }, ...lengths.map((length) => new Uint8Array(length)))
+      ).accept()
+    expect((await accept(3, 2)).size).toBe(5)
+    await expect(accept(3, 3)).rejects.toMatchObject({ code: 'unverified' })
+    await expect(accept(4)).rejects.toMatchObject({ code: 'unverified' })
+  })
+
+  it('cannot put a folder into the name of a file', async () => {
+    for (const name of ['../../etc/passwd', 'C:\\windows\\passwd', 'passwd'])
+      expect((await announce({ name, type: '', size: 0 })).name).toBe('passwd')
+  })
+
+  it.each([
+    ['no header', Uint8Array.of(0)],
+    ['a header without end', new Uint8Array(5_000).fill(255)],
+    ['a header that is no CBOR', Uint8Array.of(0, 2, 255, 255)],
+    ['a file without a size', header('room', 'files', { name: 'a', type: '' })],
+    ['a file of a negative size', header('room', 'files', { name: 'a', type: '', size: -1 })],
+    ['a room that is no text', header(1, 'files')],
+  ])('is refused if its stream has %s, although the link acknowledges all bytes', async (_, bytes) => {
+    const pair = new Pair()
+    const sending = outcomeOf(streamOf(bytes).pipeTo(pair.ada.open('channel').writable))
+    await pass(100)
+    expect([sending.is, pair.incoming, pair.bob.size]).toEqual(['declined', [], 0])
+  })
+})
