@@ -32,7 +32,8 @@ chosen.delete('seed')
 
 const runs = await runsOf(feature)
 const print = (line: string) => console.log(line)
-for (const name of chosen.size === 0 ? Object.keys(runs) : chosen.keys()) {
+const all = Object.keys(runs).filter((name) => !runs[name]?.isPartOfAnother)
+for (const name of chosen.size === 0 ? all : chosen.keys()) {
   const run = runs[name]
   if (run === undefined)
     throw new RangeError(`${feature} has no run "${name}", only ${Object.keys(runs).join(', ')}`)

@@ -1,14 +1,26 @@
-// A TCP proxy in front of the edge that simulates a bad network. It can cut connections, or go
-// silent like a phone in a tunnel.
+// A TCP proxy in front of the edge that simulates a bad network. It can cut or refuse connections,
+// slow them down, or go silent like a phone in a tunnel.
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+export interface Slowness {
+  /** Added to each chunk, in each direction. */
+  readonly delayMs?: number
+  /** For each connection and direction. */
+  readonly bytesPerSecond?: number
+}
 
 export class FlakyProxy {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   /** Closes the other ends of connections that were closed during a silence. */
   readonly #hungUp: (() => void)[] = []
+  /** Connections that forward nothing, not even their close, for as long as the proxy lives. */
+  readonly #lost = new WeakSet<Socket>()
   #silent = false
+  #refuses = false
+  #slowness: Slowness | undefined
   /** True: forward only half of the next chunk, and then cut. */
   #cutsNext = false
 
@@ -19,7 +31,10 @@ export class FlakyProxy {
   static async before(port: number): Promise<FlakyProxy> {
     const server = createServer()
     const proxy = new FlakyProxy(server)
-    server.on('connection', (near) => proxy.#join(near, connect(port, '127.0.0.1')))
+    server.on('connection', (near) => {
+      if (proxy.#refuses) near.resetAndDestroy()
+      else proxy.#join(near, connect(port, '127.0.0.1'))
+    })
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     return proxy
   }
@@ -50,6 +65,30 @@ export class FlakyProxy {
     for (const socket of this.#sockets) socket.destroy()
   }
 
+  /** Breaks all connections, and resets new ones until `recover`. */
+  refuse(): void {
+    this.#refuses = true
+    this.cut()
+  }
+
+  /** Delays all data until `recover`. */
+  slowDown(slowness: Slowness): void {
+    this.#slowness = slowness
+  }
+
+  /** Drops the open connections without telling either end, as when a phone changes networks. New ones work. */
+  loseConnections(): void {
+    for (const socket of this.#sockets) this.#lost.add(socket)
+    this.#hungUp.length = 0
+  }
+
+  /** Ends a silence, a refusal and a slowdown. */
+  recover(): void {
+    this.#refuses = false
+    this.#slowness = undefined
+    this.speak()
+  }
+
   /** Like `cut`, but in the middle of the next chunk. The other end gets the first half of it. */
   cutMidway(): void {
     this.#cutsNext = true
@@ -71,19 +110,40 @@ export class FlakyProxy {
       // More data can arrive before the first half is written. Drop it: a TCP stream can end early,
       // but has no gaps.
       let broken = false
+      const inOrder = this.#delayLine()
       from.on('data', (chunk) => {
-        if (broken) return
+        if (broken || this.#lost.has(from)) return
         broken = this.#cutsNext && chunk.length >= 2
-        if (!broken) return void to.write(chunk)
+        if (!broken) return inOrder(chunk.length, () => to.write(chunk))
         this.#cutsNext = false
         to.write(chunk.subarray(0, chunk.length >> 1), () => this.cut())
       })
       from.on('error', () => {})
       from.on('close', () => {
         this.#sockets.delete(from)
+        if (this.#lost.has(from)) return
         // A silent network does not forward the close either.
         if (this.#silent) this.#hungUp.push(() => to.destroy())
-        else to.destroy()
+        else inOrder(0, () => to.destroy())
+      })
+    }
+  }
+
+  /** Returns a function that runs actions in order, each when its bytes would have crossed the network. */
+  #delayLine(): (bytes: number, action: () => void) => void {
+    let waiting = 0
+    let previous = Promise.resolve()
+    let busyUntilMs = 0
+    return (bytes, action) => {
+      if (this.#slowness === undefined && waiting === 0) return action()
+      const { delayMs = 0, bytesPerSecond = Number.POSITIVE_INFINITY } = this.#slowness ?? {}
+      busyUntilMs = Math.max(busyUntilMs, performance.now()) + (bytes / bytesPerSecond) * 1_000
+      const dueMs = busyUntilMs + delayMs
+      waiting++
+      previous = previous.then(async () => {
+        if (this.#slowness !== undefined) await sleep(Math.max(0, dueMs - performance.now()))
+        waiting--
+        action()
       })
     }
   }

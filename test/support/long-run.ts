@@ -4,6 +4,8 @@
 export interface LongRun {
   /** Default number of kills, peers or schedules. The command line can change it. Absent if the run has a fixed size. */
   readonly size?: number
+  /** True if another run includes this one. It then runs only when the command line names it. */
+  readonly isPartOfAnother?: boolean
   run(size: number, options: LongRunOptions): Promise<LongRunResult> | LongRunResult
 }
 

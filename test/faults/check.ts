@@ -1,0 +1,336 @@
+// Checks a history against docs/guarantees.md, and against what the guides promise for documents, agreements and the DHT.
+//
+// Each rule is a generator that yields a sentence for each violation. The rules know only what an application could know, plus the times
+// of the faults. They excuse a lost message only for a reason that the contract gives: the receiver ended, or it was told of the loss.
+
+import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/timeouts.ts'
+import { type ClientName, type Key, numberOf, type Recorded, senderOf, type Violation } from './events.ts'
+import { type Call, Timeline } from './timeline.ts'
+
+type Rule = (timeline: Timeline) => Iterable<string>
+
+/** How late a timer, or the step from an acknowledgement to the listener, may be on a busy machine. */
+const SLACK_MS = 5_000
+/** How long clients may need after a fault to notice dead sockets, wait out their backoff and reconnect. */
+const RECOVERY_MS = 45_000
+
+const ROOM_MESSAGES: readonly Call['kind'][] = ['unicast', 'broadcast', 'request']
+
+const hasReached = ({ deliveries }: Call, client: ClientName) =>
+  deliveries.some((each) => each.client === client)
+
+// ---- 1. Success means delivery
+
+function* lostMessage(timeline: Timeline) {
+  for (const call of timeline.successes('unicast', 'request', 'stream', 'file'))
+    if (!hasReached(call, call.to!) && timeline.endMsOf(call.to!) > call.outcome.atMs + SLACK_MS)
+      yield timeline.describe(call)
+}
+
+/** Mail must reach every device of its recipient, whatever crashes. */
+function* lostMail(timeline: Timeline) {
+  const clients = [...timeline.clients.values()]
+  for (const call of timeline.successes('mail')) {
+    const recipients = clients.filter(({ identity }) => identity === call.to)
+    const endsSoon = (client: ClientName, ms: number) =>
+      timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
+    const isByLink = call.outcome.via !== 'mailbox'
+    // A link delivers to one running client. The sender then mails copies to the other devices, if it lives long enough.
+    if (isByLink && recipients.some(({ client }) => endsSoon(client, SLACK_MS))) continue
+    if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) continue
+    for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device))
+      if (!tabs.some(({ client }) => hasReached(call, client)))
+        yield `${timeline.describe(call)} by ${call.outcome.via} never reached the device ${device}`
+  }
+}
+
+function* corruptMessage(timeline: Timeline) {
+  for (const delivery of timeline.all('received')) {
+    const { client, key, kind, isIntact } = delivery
+    const call = timeline.calls.get(key)
+    const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
+    if (!isIntact || call?.kind !== kind) yield `${client} received a damaged ${kind} ${key}`
+    else if (call.to !== undefined && call.to !== recipient)
+      yield `${client} received ${timeline.describe(call)}`
+  }
+  for (const call of timeline.successes('request'))
+    if (call.outcome.reply !== call.key)
+      yield `${timeline.describe(call)} got the reply to ${call.outcome.reply}`
+}
+
+/** Mail comes again only if its device's client ended before it could store that the listener had returned. */
+function* duplicateMessage(timeline: Timeline) {
+  const deviceOf = ({ client }: Recorded<'received'>) => timeline.clients.get(client)?.device
+  for (const call of timeline.calls.values())
+    for (const [index, later] of call.deliveries.entries()) {
+      const isRepeatOf = (first: Recorded<'received'>) => {
+        const endMs = timeline.endMsOf(first.client)
+        if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later)) return first.client === later.client
+        const isAfterRestart = endMs < timeline.clients.get(later.client)!.atMs
+        return first.client === later.client || (isAfterRestart && endMs > first.atMs + SLACK_MS)
+      }
+      const first = call.deliveries.slice(0, index).find(isRepeatOf)
+      if (first !== undefined)
+        yield `${timeline.describe(call)} reached ${first.client} at ${timeline.time(first)}, and ${later.client} at ${timeline.time(later)}`
+    }
+}
+
+// ---- 2. A room-wide send never succeeds in a vacuum
+
+function* broadcastInVacuum(timeline: Timeline) {
+  const states = timeline.all('state').filter(({ of }) => of === 'room')
+  for (const call of timeline.successes('broadcast')) {
+    const own = states.filter(({ client }) => client === call.client)
+    const last = own.findLast(({ atMs }) => atMs <= call.outcome.atMs)
+    const wasCutOff = last?.state === 'reconnecting' && last.atMs < call.atMs
+    const hasEnded = (id: string) =>
+      timeline.endMsOf(timeline.nameOf(id) ?? '') < call.outcome.atMs + SLACK_MS
+    if (wasCutOff && call.deliveries.length === 0 && !call.members!.some(hasEnded))
+      yield `${timeline.describe(call)} reached nobody, while the room was reconnecting`
+  }
+}
+
+/** Returns when `receiver` got the next of these messages from the call's sender. By then it must know that the call's message is lost. */
+function gapEndMs(
+  timeline: Timeline,
+  call: Call,
+  receiver: ClientName,
+  kinds: readonly Call['kind'][],
+): number {
+  const next = timeline
+    .deliveriesBetween(call.client, receiver)
+    .find(({ kind, key }) => kinds.includes(kind) && numberOf(key) > numberOf(call.key))
+  return next?.atMs ?? Infinity
+}
+
+/** A member gets each broadcast, or a `missed` event, or sees its sender leave. */
+function* lostBroadcast(timeline: Timeline) {
+  for (const call of timeline.successes('broadcast'))
+    for (const member of call.members!.flatMap((id) => timeline.nameOf(id) ?? [])) {
+      if (hasReached(call, member)) continue
+      const untilMs = gapEndMs(timeline, call, member, ['broadcast']) + SLACK_MS
+      if (timeline.endOf(member) !== undefined && timeline.endMsOf(member) < untilMs) continue
+      const sightings = timeline.sightings(member, call.client)
+      const before = sightings.findLast(({ atMs, event }) => atMs <= call.atMs && event !== 'missed')
+      const wasTold = sightings.some(
+        ({ event, atMs }) =>
+          (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
+      )
+      if (!wasTold && before?.event !== 'leave') yield `${timeline.describe(call)} never reached ${member}`
+    }
+}
+
+// ---- 3. Order
+
+/** Mail keeps its order only within the mailbox. Topics promise no order. */
+function* reorderedMessage(timeline: Timeline) {
+  const latest = new Map<string, Key>()
+  for (const delivery of timeline.all('received')) {
+    const { client, key, kind, via } = delivery
+    if (!ROOM_MESSAGES.includes(kind) && via !== 'mailbox') continue
+    const lane = `${senderOf(key)} ${client} ${kind === 'mail'}`
+    const previous = latest.get(lane)
+    if (previous === undefined || numberOf(previous) <= numberOf(key)) latest.set(lane, key)
+    else yield `${client} received ${kind} ${key} after ${previous}, at ${timeline.time(delivery)}`
+  }
+}
+
+// ---- 4. Every promise settles
+
+/** Transfers may take longer while they make progress. Calls that never settle are found by convergence.ts. */
+function* slowCall(timeline: Timeline) {
+  for (const call of timeline.calls.values()) {
+    if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) continue
+    const deadlineMs = call.atMs + DEFAULT_TIMEOUT_MS
+    const freezes = timeline
+      .faultsOf(call.client, call.atMs, call.outcome.atMs)
+      .filter(({ kind }) => kind === 'freeze')
+    const frozenMs = freezes.reduce((sum, { atMs, healedAtMs }) => sum + healedAtMs - atMs, 0)
+    if (call.outcome.atMs > deadlineMs + frozenMs + SLACK_MS) yield timeline.describe(call)
+  }
+}
+
+function* foreignError(timeline: Timeline) {
+  for (const { key, code, message } of timeline.all('rejected'))
+    if (code === undefined) yield `${timeline.describe(timeline.calls.get(key)!)}: ${message}`
+}
+
+// ---- 5. A reconnect is not a leave
+
+function* peerEventOrder(timeline: Timeline) {
+  /** The presence version of each peer that is in a client's room. */
+  const present = new Map<string, number>()
+  for (const sighting of timeline.all('peer')) {
+    const { client, connectionId, event, version = -1 } = sighting
+    const pair = `${client} ${connectionId}`
+    const text = `${client} got ${event} for ${timeline.nameOf(connectionId)} at ${timeline.time(sighting)}`
+    const isArrival = event === 'present' || event === 'join'
+    if (isArrival === present.has(pair))
+      yield `${text}, which ${isArrival ? 'was already' : 'was not'} in the room`
+    else if (event === 'update' && version < present.get(pair)!) yield `${text}, with an older presence`
+    if (event === 'leave') present.delete(pair)
+    else if (isArrival || present.has(pair)) present.set(pair, version)
+  }
+}
+
+/** A peer that has not closed may leave only after a fault, and a whole grace period after it last sent something that arrived. */
+function* earlyLeave(timeline: Timeline) {
+  for (const leave of timeline.all('peer')) {
+    const peer = timeline.nameOf(leave.connectionId)
+    if (leave.event !== 'leave' || peer === undefined || timeline.endMsOf(leave.client) <= leave.atMs)
+      continue
+    if (timeline.endMsOf(peer) <= leave.atMs + SLACK_MS) continue
+    const text = `${leave.client} saw ${peer} leave at ${timeline.time(leave)}`
+    const graceStartMs = leave.atMs - RECONNECT_GRACE_MS + 1_000
+    const faults = [peer, leave.client].flatMap((each) =>
+      timeline.faultsOf(each, graceStartMs - RECOVERY_MS, graceStartMs),
+    )
+    const last = timeline
+      .deliveriesBetween(peer, leave.client)
+      .findLast(({ kind, atMs }) => ROOM_MESSAGES.includes(kind) && atMs < leave.atMs)
+    const call = last && timeline.calls.get(last.key)!
+    if (faults.length === 0) yield `${text}, although neither had a fault a grace period earlier`
+    else if (call !== undefined && call.atMs > graceStartMs + SLACK_MS)
+      yield `${text}, soon after ${timeline.describe(call)}`
+  }
+}
+
+/** Between two healthy clients, `close()` is an immediate leave. A crash is one after the grace period. */
+function* lateLeave(timeline: Timeline) {
+  for (const leave of timeline.all('peer')) {
+    const end = timeline.endOf(timeline.nameOf(leave.connectionId) ?? '')
+    if (leave.event !== 'leave' || end === undefined) continue
+    const faults = [end.client, leave.client].flatMap((each) =>
+      timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
+    )
+    // A direct link to a crashed peer needs some seconds to count as dead.
+    const allowedMs = SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 15_000 : 0)
+    if (faults.every(({ kind }) => kind === 'crash') && leave.atMs > end.atMs + allowedMs)
+      yield `${end.client} was ${end.how} at ${timeline.time(end)}, and left ${leave.client} at ${timeline.time(leave)}`
+  }
+}
+
+// ---- 6. The client never gives up on a temporary failure, and 8. clocks may be wrong
+
+function* gaveUp(timeline: Timeline) {
+  for (const event of timeline.all('state'))
+    if (event.state === 'closed' && event.atMs < timeline.endMsOf(event.client))
+      yield `the ${event.of} of ${event.client} closed at ${timeline.time(event)}: ${event.error}`
+}
+
+/** Between convergence and the next fault, a call may fail only because the caller aborted it, or with an error that names the clock. */
+function* failureWithoutFault(timeline: Timeline) {
+  for (const rejection of timeline.all('rejected')) {
+    const call = timeline.calls.get(rejection.key)!
+    const calm = timeline.all('converged').findLast(({ atMs }) => atMs <= call.atMs)
+    if (calm === undefined || rejection.code === 'aborted' || /\bclock\b/.test(rejection.message)) continue
+    const disturbances = [...timeline.faults, ...timeline.all('ended')]
+    if (!disturbances.some(({ atMs }) => atMs >= calm.atMs && atMs <= rejection.atMs))
+      yield `${timeline.describe(call)}: ${rejection.message}`
+  }
+}
+
+// ---- 7. Topics never lose messages silently
+
+function* lostTopicMessage(timeline: Timeline) {
+  const subscriptions = timeline.successes('open-topic')
+  for (const call of timeline.successes('topic'))
+    for (const { client, outcome: opened } of subscriptions) {
+      if (client === call.client || opened.atMs >= call.atMs || hasReached(call, client)) continue
+      // A subscriber tries to repair a gap before it reports it.
+      const untilMs = gapEndMs(timeline, call, client, ['topic']) + RECOVERY_MS
+      if (timeline.endOf(client) !== undefined && timeline.endMsOf(client) < untilMs) continue
+      const notices = timeline.all('topic-missed').filter((notice) => notice.client === client)
+      if (!notices.some(({ atMs }) => atMs >= call.atMs && atMs <= untilMs))
+        yield `${timeline.describe(call)} never reached ${client}`
+    }
+}
+
+// ---- Documents, agreements and the DHT
+
+/** An edit that was `saved` survives: on its device after a crash, at the edge without any member, and in the end for everyone. */
+function* lostEdit(timeline: Timeline) {
+  const deviceOf = (client: ClientName) => timeline.clients.get(client)?.device
+  for (const content of timeline.all('content')) {
+    const { client, source, edits } = content
+    const counts = timeline.all('saved').filter((saved) => {
+      if (source === 'edge') return saved.level === 'edge' && saved.atMs < content.atMs
+      if (saved.level === 'memory') return false
+      const isEarlierRun =
+        deviceOf(saved.client) === deviceOf(client) && saved.atMs < timeline.clients.get(client)!.atMs
+      return source === 'end' || isEarlierRun
+    })
+    const present = new Set<string>(edits)
+    if (present.size < edits.length) yield `${client} has an edit twice`
+    for (const [author, count] of new Map(counts.map((saved) => [saved.client, saved.edits])))
+      for (let number = 1; number <= count; number++)
+        if (!present.has(`${author}:${number}`))
+          yield `${client} lacks the edit ${author}:${number} at ${timeline.time(content)} (source: ${source})`
+  }
+}
+
+function* conflictingDecision(timeline: Timeline) {
+  const votes = timeline
+    .successes('vote')
+    .map(({ client, key, outcome }) => ({ client, key, number: outcome.decision! }))
+  const decided = new Map<number, Key>()
+  for (const { client, key, number } of [...timeline.all('decision'), ...votes]) {
+    if ((decided.get(number) ?? key) !== key)
+      yield `decision ${number} is ${key} for ${client}, but ${decided.get(number)} for another`
+    decided.set(number, key)
+  }
+}
+
+function* nameWentBack(timeline: Timeline) {
+  const lookups = timeline.successes('resolve')
+  for (const call of lookups) {
+    const earlier = lookups.filter(
+      ({ client, to, outcome }) => client === call.client && to === call.to && outcome.atMs < call.atMs,
+    )
+    if (earlier.some(({ outcome }) => BigInt(outcome.sequence!) > BigInt(call.outcome.sequence!)))
+      yield `${timeline.describe(call)} returned an older record than before`
+  }
+}
+
+/** Time can still satisfy these rules, so a run waits for them before it ends. */
+const DELIVERY_RULES = {
+  'lost-message': lostMessage,
+  'lost-mail': lostMail,
+  'lost-broadcast': lostBroadcast,
+  'lost-topic-message': lostTopicMessage,
+}
+
+const SAFETY_RULES = {
+  'corrupt-message': corruptMessage,
+  'duplicate-message': duplicateMessage,
+  'broadcast-in-vacuum': broadcastInVacuum,
+  'reordered-message': reorderedMessage,
+  'slow-call': slowCall,
+  'foreign-error': foreignError,
+  'peer-event-order': peerEventOrder,
+  'early-leave': earlyLeave,
+  'late-leave': lateLeave,
+  'gave-up': gaveUp,
+  'failure-without-fault': failureWithoutFault,
+  'lost-edit': lostEdit,
+  'conflicting-decision': conflictingDecision,
+  'name-went-back': nameWentBack,
+}
+
+function apply(rules: Readonly<Record<string, Rule>>, timeline: Timeline): Violation[] {
+  return Object.entries(rules).flatMap(([rule, find]) => [...find(timeline)].map((text) => ({ rule, text })))
+}
+
+/** Returns the messages that were acknowledged and have not arrived. Call it before the final `close()`, which would excuse them. */
+export function undelivered(events: readonly Recorded[]): Violation[] {
+  return apply(DELIVERY_RULES, new Timeline(events))
+}
+
+/** Returns the violations that no later event can undo. */
+export function violations(events: readonly Recorded[]): Violation[] {
+  const timeline = new Timeline(events)
+  return [
+    ...timeline.all('violation').map(({ rule, text }) => ({ rule, text })),
+    ...apply(SAFETY_RULES, timeline),
+  ]
+}

@@ -1,0 +1,145 @@
+// Everything that one run consists of: real edges, the actors, and the history that they write. A cluster shares nothing with other
+// clusters, so several can run at once.
+
+import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { identitiesIn } from '../../client/node.ts'
+import { dist } from '../../scripts/paths.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { type EdgeVars, LocalEdge } from '../support/local-edge.ts'
+import { Actor, type ActorOptions } from './actor.ts'
+import type { ClientName, ClusterEvent } from './events.ts'
+import { record } from './history.ts'
+import type { Snapshot } from './workload.ts'
+
+export interface ClusterOptions {
+  /** Default: 1. All clients list the edges in the same order. */
+  readonly edges?: number
+  readonly vars?: EdgeVars
+}
+
+/** All clients have the same address, and so share its quotas. Documents get many checkpoints. */
+const VARS: EdgeVars = {
+  ICE_SERVERS: '[]',
+  FREE_PASSES_PER_HOUR: 1_000_000,
+  AGREEMENT_ROOMS: 'vote',
+  DOCUMENT_CHECKPOINT_ENTRIES: 20,
+}
+
+/** A client that does not answer for this long is stuck in a loop. It is generous, because the machine may be busy. */
+const ANSWER_MS = 20_000
+
+/** Resolves like the promise, or to `late` after this time. */
+export async function within<T>(ms: number, promise: Promise<T>): Promise<T | 'late'> {
+  const done = new AbortController()
+  try {
+    return await Promise.race([promise, sleep(ms, 'late' as const, { signal: done.signal })])
+  } finally {
+    done.abort()
+  }
+}
+
+export class Cluster implements AsyncDisposable {
+  /** Holds the history, the log of the edges and the devices' storage. It stays after the run, for debugging. */
+  readonly folder: string
+  readonly history: string
+  readonly edges: LocalEdge[] = []
+  readonly actors: Actor[] = []
+  readonly #seed: number
+  readonly #vars: EdgeVars
+  /** The ids of the persistent identities, by name. */
+  readonly #ids: Record<string, string> = {}
+
+  private constructor(name: string, seed: number, vars: EdgeVars) {
+    this.folder = join(dist, 'faults', `${name}-${seed}`)
+    this.history = join(this.folder, 'history.jsonl')
+    this.#seed = seed
+    this.#vars = { ...VARS, ...vars }
+    rmSync(this.folder, { recursive: true, force: true })
+    mkdirSync(this.folder, { recursive: true })
+  }
+
+  static async start(
+    name: string,
+    seed: number,
+    { edges = 1, vars = {} }: ClusterOptions = {},
+  ): Promise<Cluster> {
+    const cluster = new Cluster(name, seed, vars)
+    const heard = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
+    for (let count = 0; count < edges; count++) {
+      // Separate deployments do not accept each other's passes.
+      const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
+      const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', heard }
+      cluster.edges.push(await LocalEdge.start(options))
+    }
+    return cluster
+  }
+
+  /** The running clients, each with its actor. */
+  get clients(): (readonly [Actor, ClientName])[] {
+    return this.actors.flatMap((actor) => actor.clients.map((client) => [actor, client] as const))
+  }
+
+  record(event: ClusterEvent): void {
+    record(this.history, event)
+  }
+
+  /** Starts an actor. Its clients are connected, but have opened nothing yet. */
+  async add(options: ActorOptions): Promise<Actor> {
+    const proxies = await Promise.all(this.edges.map(({ port }) => FlakyProxy.before(port)))
+    const tokenSecret = this.#vars.TOKEN_SECRET as string | undefined
+    const actor = new Actor(options, proxies, {
+      folder: this.folder,
+      history: this.history,
+      seed: this.#seed,
+      tokenSecret,
+    })
+    this.actors.push(actor)
+    await this.#copyIdentity(actor)
+    const [client] = await actor.start()
+    if (actor.identity !== undefined) this.#ids[actor.identity] = await actor.command(client!, 'id')
+    return actor
+  }
+
+  /** Lets clients open their rooms, topics and documents. */
+  async open(actor: Actor, clients = actor.clients): Promise<void> {
+    const voting = this.actors.filter(({ options }) => options.activities.includes('vote'))
+    const roster = { ids: this.#ids, voters: voting.map(({ identity }) => this.#ids[identity!]!) }
+    await Promise.all(clients.map((client) => actor.command(client, 'open', roster)))
+  }
+
+  async commandAll(method: 'resume' | 'pause' | 'probe'): Promise<void> {
+    await Promise.all(
+      this.clients.map(([actor, client]) => within(3 * ANSWER_MS, actor.command(client, method))),
+    )
+  }
+
+  /** Throws if a client does not answer. */
+  snapshots(): Promise<Snapshot[]> {
+    return Promise.all(
+      this.clients.map(async ([actor, client]) => {
+        const snapshot = await within(ANSWER_MS, actor.command(client, 'snapshot'))
+        if (snapshot === 'late') throw new Error(`the event loop of ${client} is blocked`)
+        return snapshot
+      }),
+    )
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([
+      ...this.actors.map((actor) => actor.dispose()),
+      ...this.edges.map((edge) => edge.stop()),
+    ])
+  }
+
+  /** Brings an identity to its second device, as a user would: by export and import. */
+  async #copyIdentity({ identity, device, directory }: Actor): Promise<void> {
+    const owners = this.actors.filter((other) => other.identity === identity && other.clients.length > 0)
+    if (identity === undefined || owners.length === 0 || owners.some((other) => other.device === device))
+      return
+    const passphrase = 'five random words or more'
+    const backup = await identitiesIn(owners[0]!.directory).export(identity, passphrase)
+    await identitiesIn(directory).import(identity, backup, passphrase)
+  }
+}

@@ -1,0 +1,45 @@
+// Judges the state of all clients at one moment. After the last fault, the run waits until this finds nothing.
+
+import type { Violation } from './events.ts'
+import type { Snapshot } from './workload.ts'
+
+/** Above this many subscribers, a topic's `size` is an estimate. */
+const EXACT_TOPIC_SIZE_MAX = 10
+
+export function divergences(all: readonly Snapshot[]): Violation[] {
+  const subscribers = all.filter(({ topic }) => topic).length
+  const content = all.find(({ document }) => document)?.document?.content
+  return all.flatMap((client) => {
+    const found: Violation[] = []
+    const expect = (what: string, actual: unknown, expected: unknown) => {
+      if (actual !== expected)
+        found.push({ rule: `stuck-${what}`, text: `${client.name} has ${actual}, expected ${expected}` })
+    }
+    const expectPeers = (what: string, actual: readonly string[], expected: readonly string[]) =>
+      expect(what, `[${actual.toSorted().join(', ')}]`, `[${expected.toSorted().join(', ')}]`)
+    const others = all.filter((other) => other !== client)
+    const { room, sideRoom, topic, document, agreement } = client
+
+    expect('online', client.isOnline, true)
+    expectPeers('calls', client.pendingCalls.slice(0, 5), [])
+    expect('unsent', client.unsent, 0)
+    if (room) {
+      const members = others.flatMap(({ name, room }) => (room ? `${name} v${room.version} connected` : []))
+      expect('room', room.state, 'joined')
+      expectPeers('presence', room.peers, members)
+    }
+    if (sideRoom)
+      expectPeers(
+        'presence',
+        sideRoom,
+        others.flatMap(({ name, sideRoom }) => (sideRoom ? name : [])),
+      )
+    if (topic) expect('topic', topic.state, 'joined')
+    if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) expect('topic-size', topic.size, subscribers)
+    if (document) expect('document', document.state, 'synced, saved at edge')
+    if (document)
+      expect('document', document.content === content ? 'the same edits' : 'other edits', 'the same edits')
+    if (agreement) expect('agreement', agreement, 'ready')
+    return found
+  })
+}

@@ -1,0 +1,116 @@
+// The events of a history. Clients record some (workload.ts), and the cluster records the others (cluster.ts).
+
+/** One client from its start to its end: `ada.2` is the client that replaced `ada.1` after a crash. */
+export type ClientName = string
+
+/** Names a call, and the message that it sends: `ada.2:17` is the 17th call of `ada.2`. */
+export type Key = `${ClientName}:${number}`
+
+export const senderOf = (key: Key): ClientName => key.slice(0, key.indexOf(':'))
+export const numberOf = (key: Key) => Number(key.slice(key.indexOf(':') + 1))
+
+/** `unicast` and `broadcast` are a room channel's `send` with and without `to`. */
+export type MessageKind = 'unicast' | 'broadcast' | 'request' | 'stream' | 'file' | 'mail' | 'topic'
+
+export type CallKind =
+  | MessageKind
+  | 'read-stream'
+  | 'accept-file'
+  | 'publish'
+  | 'resolve'
+  | 'vote'
+  | 'churn'
+  | 'open-room'
+  | 'open-topic'
+  | 'open-document'
+  | 'open-agreement'
+
+export interface CallDetails {
+  /** A client, or an identity for mail and for names in the DHT. */
+  readonly to?: string
+  /** The members of the room at the time of a broadcast, by connection id. */
+  readonly members?: readonly string[]
+}
+
+export interface CallResult {
+  readonly via?: string
+  readonly reply?: unknown
+  /** Of a name in the DHT. A string, because JSON has no bigint. */
+  readonly sequence?: string
+  /** The number of the decision that a vote led to. */
+  readonly decision?: number
+}
+
+/** `connectionId` is the peer's. Its `name` and `version` come from its presence, which may be late. */
+export interface PeerSighting {
+  readonly connectionId: string
+  readonly name: ClientName | undefined
+  readonly version: number | undefined
+}
+
+export type ClientEvent =
+  | ({ readonly type: 'call'; readonly key: Key; readonly kind: CallKind } & CallDetails)
+  | ({ readonly type: 'resolved'; readonly key: Key } & CallResult)
+  /** `code` is undefined if the error is no WaypostError. */
+  | {
+      readonly type: 'rejected'
+      readonly key: Key
+      readonly code: string | undefined
+      readonly message: string
+    }
+  | {
+      readonly type: 'received'
+      readonly key: Key
+      readonly kind: MessageKind
+      readonly via: string | undefined
+      readonly isIntact: boolean
+    }
+  /** `present`: the peer was in `room.peers` when `join()` resolved. */
+  | ({
+      readonly type: 'peer'
+      readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'
+    } & PeerSighting)
+  | { readonly type: 'topic-missed' }
+  | {
+      readonly type: 'state'
+      readonly of: string
+      readonly state: string
+      readonly error: string | undefined
+    }
+  /** The first `edits` edits of this client are stored at this level. */
+  | { readonly type: 'saved'; readonly level: 'memory' | 'device' | 'edge'; readonly edits: number }
+  /** The content of the document as it came from the device, from the edge alone, or at the end of the run. */
+  | { readonly type: 'content'; readonly source: 'device' | 'edge' | 'end'; readonly edits: readonly Key[] }
+  | { readonly type: 'decision'; readonly number: number; readonly key: Key }
+
+export type ClusterEvent =
+  /** Tabs and processes with the same `device` share its storage. */
+  | {
+      readonly type: 'started'
+      readonly client: ClientName
+      readonly identity: string
+      readonly device: string
+    }
+  | { readonly type: 'ended'; readonly client: ClientName; readonly how: 'killed' | 'closed' }
+  | {
+      readonly type: 'fault'
+      readonly id: number
+      readonly kind: string
+      readonly clients: readonly ClientName[]
+    }
+  | { readonly type: 'healed'; readonly id: number }
+  /** All clients are connected and agree. Until the next fault, no call may fail. */
+  | { readonly type: 'converged' }
+  /** A violation that needs no analysis, such as an uncaught error or a process that does not exit. */
+  | { readonly type: 'violation'; readonly rule: string; readonly text: string }
+
+export type Event = (ClientEvent & { readonly client: ClientName }) | ClusterEvent
+
+export type Recorded<Type extends Event['type'] = Event['type']> = Extract<Event, { type: Type }> & {
+  readonly atMs: number
+}
+
+export interface Violation {
+  readonly rule: string
+  readonly text: string
+}

@@ -1,0 +1,80 @@
+// What a process and a page have in common: they hold clients, and obey the commands of the cluster.
+
+import type { Waypost } from '../../client/index.ts'
+import { createToken } from '../../client/token.ts'
+import { type DirectLinkState, directLinks } from './direct-links.ts'
+import type { ClientName, Event } from './events.ts'
+import { Workload, type WorkloadOptions } from './workload.ts'
+
+/** The direct links that a client can make. `relay` makes none, and `browser` is a Chromium page with WebRTC. */
+export type Transport = 'relay' | 'tcp' | 'webrtc' | 'browser'
+
+export interface ClientOptions extends WorkloadOptions {
+  readonly edges: readonly string[]
+  readonly transport: Transport
+  /** The name of a persistent identity, and in Node the folder that stores it. */
+  readonly identity: { readonly name: string; readonly directory: string } | undefined
+  /** Set if the edge requires tokens. */
+  readonly tokenSecret: string | undefined
+}
+
+/** The faults that are injected inside a host. */
+export interface Conditions {
+  readonly clockOffsetMs: number
+  readonly isTokenServerDown: boolean
+  readonly directLinks: DirectLinkState
+}
+
+export const NORMAL_CONDITIONS: Conditions = {
+  clockOffsetMs: 0,
+  isTokenServerDown: false,
+  directLinks: 'open',
+}
+
+/** Short, so that tokens expire during outages. */
+const TOKEN_LIFETIME_MS = 20_000
+
+const realNow = Date.now
+
+type Connect = (options: ClientOptions, token: { token?: () => Promise<string> }) => Promise<Waypost>
+
+export class Host {
+  readonly #connect: Connect
+  readonly #record: (event: Event) => void
+  readonly #clients = new Map<ClientName, Workload>()
+  #conditions = NORMAL_CONDITIONS
+
+  constructor(connect: Connect, record: (event: Event) => void) {
+    this.#connect = connect
+    this.#record = record
+    // Only the wall clock is wrong. Timers and `performance.now()` are unaffected, as when a user sets the clock.
+    Date.now = () => realNow() + this.#conditions.clockOffsetMs
+    globalThis.Date = new Proxy(Date, {
+      construct: (RealDate, args) => Reflect.construct(RealDate, args.length > 0 ? args : [Date.now()]),
+    })
+  }
+
+  setConditions(conditions: Conditions): void {
+    this.#conditions = conditions
+    directLinks.set(conditions.directLinks)
+  }
+
+  async start(options: ClientOptions): Promise<void> {
+    const { name, tokenSecret } = options
+    const token = async () => {
+      if (this.#conditions.isTokenServerDown) throw new Error('the token server answered with status 502')
+      return createToken(tokenSecret!, { userId: name, expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS) })
+    }
+    const waypost = await this.#connect(options, tokenSecret === undefined ? {} : { token })
+    this.#clients.set(
+      name,
+      new Workload(waypost, options, (event) => this.#record({ client: name, ...event })),
+    )
+  }
+
+  /** Calls a method of one client's workload. */
+  command(name: ClientName, method: keyof Workload, args: readonly unknown[]): unknown {
+    const workload = this.#clients.get(name)!
+    return Reflect.apply(workload[method], workload, args)
+  }
+}

@@ -1,0 +1,88 @@
+// The long runs of the black-box checker: all reproductions, all scenarios, or any one of them by its name. README.md explains them.
+
+import { setMaxListeners } from 'node:events'
+import { availableParallelism } from 'node:os'
+import type { LongRun, LongRunOptions, LongRunResult, LongRuns } from '../support/long-run.ts'
+import { REPRODUCTION_NAMES, reproduce } from './reproductions.ts'
+import { runScenario, summarize } from './run-scenario.ts'
+import { SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
+
+/** A job mostly waits, and needs about a fifth of a core. Half of the machine stays free, because late timers look like faults. */
+const JOBS_AT_ONCE = Number(process.env.FAULT_JOBS ?? Math.ceil(2.5 * availableParallelism()))
+
+const ALL_SCENARIOS = { ...SCENARIOS, short: SHORT_SCENARIO }
+
+interface Job {
+  readonly name: string
+  run(): Promise<{ readonly problems: readonly string[]; readonly counts?: Readonly<Record<string, number>> }>
+}
+
+async function runJobs(jobs: readonly Job[], print: LongRunOptions['print']): Promise<LongRunResult> {
+  // Each edge and each client process has a listener that ends it when we exit.
+  setMaxListeners(20 * JOBS_AT_ONCE, process)
+  const waiting = [...jobs]
+  const faults: string[] = []
+  const totals: Record<string, number> = { runs: 0 }
+  const work = async () => {
+    for (let job = waiting.shift(); job !== undefined; job = waiting.shift()) {
+      const startedMs = performance.now()
+      const { problems, counts = {} } = await job
+        .run()
+        .catch((error) => ({ problems: [`${error}`.replaceAll(/\s+/g, ' ')], counts: {} }))
+      for (const [what, count] of Object.entries({ runs: 1, ...counts }))
+        totals[what] = (totals[what] ?? 0) + count
+      const details = [
+        `${Math.round((performance.now() - startedMs) / 1_000)} s`,
+        ...Object.entries(counts).map(([what, count]) => `${count} ${what}`),
+      ]
+      print(
+        `[${totals.runs}/${jobs.length}] ${problems.length === 0 ? 'passed' : 'FAILED'} ${job.name} (${details.join(', ')})`,
+      )
+      for (const problem of problems) print(`    ${problem}`)
+      if (problems.length > 0) faults.push(`${job.name}: ${problems[0]}`)
+    }
+  }
+  await Promise.all(Array.from({ length: JOBS_AT_ONCE }, work))
+  return { faults, counts: totals }
+}
+
+/** The size of the run is the number of seeds for each scenario. */
+function scenarios(names: readonly string[]): LongRun['run'] {
+  const job = (name: string, seed: number): Job => ({
+    name: `--${name} --seed ${seed}`,
+    async run() {
+      const { violations, counts, history } = await runScenario(name, ALL_SCENARIOS[name as 'short'], seed)
+      return {
+        counts,
+        problems: violations.length === 0 ? [] : [...summarize(violations), `history: ${history}`],
+      }
+    },
+  })
+  return (size, { seed, print }) => {
+    const seeds = Array.from({ length: size }, (_, index) => seed + index)
+    return runJobs(
+      seeds.flatMap((each) => names.map((name) => job(name, each))),
+      print,
+    )
+  }
+}
+
+function reproductions(names: readonly string[]): LongRun['run'] {
+  const jobs = names.map((name) => ({
+    name: `--${name}`,
+    run: () => reproduce(name).then(() => ({ problems: [] })),
+  }))
+  return (_size, { print }) => runJobs(jobs, print)
+}
+
+export const runs: LongRuns = {
+  reproductions: { run: reproductions(REPRODUCTION_NAMES) },
+  scenarios: { size: 3, run: scenarios(Object.keys(SCENARIOS)) },
+  ...Object.fromEntries([
+    ...Object.keys(ALL_SCENARIOS).map((name) => [
+      name,
+      { size: 1, isPartOfAnother: true, run: scenarios([name]) },
+    ]),
+    ...REPRODUCTION_NAMES.map((name) => [name, { isPartOfAnother: true, run: reproductions([name]) }]),
+  ]),
+}

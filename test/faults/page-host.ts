@@ -1,0 +1,28 @@
+// The script of a page with one client. The cluster provides `recordEvent`, and calls `host`.
+
+import { connect } from '../../client/index.ts'
+import { directLinks } from './direct-links.ts'
+import type { Event } from './events.ts'
+import { Host } from './host.ts'
+
+declare const recordEvent: (event: Event) => void
+
+// Routes every data channel through the gate.
+const { createDataChannel } = RTCPeerConnection.prototype
+RTCPeerConnection.prototype.createDataChannel = function (...args) {
+  const channel = createDataChannel.apply(this, args)
+  const send = channel.send.bind(channel)
+  channel.send = (data: unknown) =>
+    directLinks.pass(() => channel.readyState === 'open' && send(data as ArrayBuffer))
+  channel.addEventListener('message', (event) => {
+    event.stopImmediatePropagation()
+    directLinks.pass(() => channel.onmessage?.(event))
+  })
+  directLinks.onCut(() => channel.close())
+  return channel
+}
+
+export const host = new Host(
+  ({ edges, identity }, token) => connect(edges, { ...token, ...(identity && { identity: identity.name }) }),
+  recordEvent,
+)

@@ -1,0 +1,312 @@
+// The scenarios: who takes part, and which faults happen. All durations are in seconds.
+//
+// A scenario costs little CPU time but much waiting, so each one overlaps its faults and lasts about a minute and a half. Outages fall on
+// both sides of the grace period of 30 seconds. The seed chooses the victims, the kinds of fault and their exact lengths.
+
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import type { Actor, ActorOptions } from './actor.ts'
+import { type Nemesis, OUTAGES } from './nemesis.ts'
+import type { Scenario } from './run-scenario.ts'
+import { type Activity, ROOM_ACTIVITIES } from './workload.ts'
+
+const MESSAGING: readonly Activity[] = [...ROOM_ACTIVITIES, 'mail', 'topic']
+const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
+
+const MINUTE_MS = 60_000
+const DAY_MS = 24 * 60 * MINUTE_MS
+
+/** Two clients with only the relay, two with a direct link, and one that is in no room and so gets all its mail by mailbox. */
+function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
+  return [
+    { name: 'ada', transport: 'relay', activities },
+    { name: 'bob', transport: 'relay', activities },
+    { name: 'cyd', transport: direct, activities },
+    { name: 'dan', transport: direct, activities },
+    { name: 'hermit', transport: 'relay', activities: ['mail'], callsPerSecond: 0.3 },
+  ]
+}
+
+/** Runs a sequence of faults for each actor, all at the same time. */
+const forEach = (actors: readonly Actor[], inject: (actor: Actor, index: number) => Promise<unknown>) =>
+  Promise.all(actors.map(inject))
+
+function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<void> {
+  const { random } = nemesis
+  return nemesis.network(
+    actor,
+    random.pick([...OUTAGES, 'refuse', 'delay', 'throttle']),
+    random.between(0.5, secondsMax),
+  )
+}
+
+/** The short form, for CI: one outage beyond the grace period, and meanwhile a little of everything else. */
+export const SHORT_SCENARIO: Scenario = {
+  actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
+  async inject(nemesis) {
+    const [ada, bob, cyd, dan, hermit] = nemesis.actors as [Actor, Actor, Actor, Actor, Actor]
+    const others = async () => {
+      await Promise.all([nemesis.network(bob, 'refuse', 1), nemesis.directLinks(dan, 'stalled', 6)])
+      await Promise.all([nemesis.network(cyd, 'refuse', 8), nemesis.crash(hermit, 2), nemesis.reload(bob)])
+      await Promise.all([nemesis.freeze(dan, 6), nemesis.network(bob, 'stall', 4)])
+      await nemesis.wait(4)
+      await nemesis.killEdge(1)
+    }
+    await Promise.all([nemesis.network(ada, 'refuse', 36), others()])
+  },
+}
+
+export const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  /** Many short faults of the connections to the edge, while rooms, topics and documents open and close. */
+  'flaky-network': {
+    actors: mixed([...EVERYTHING, 'churn']),
+    inject: (nemesis) =>
+      forEach(nemesis.actors, (actor) => nemesis.repeat(55, 14, () => briefFault(nemesis, actor))),
+  },
+
+  /** Presence never changes here, so no later update can hide one that was lost. */
+  'constant-presence': {
+    actors: mixed(['unicast', 'broadcast', 'request', 'stream']).slice(0, 4),
+    inject: (nemesis) =>
+      forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
+        if (index < 2) await nemesis.isolate(actor, nemesis.random.between(27, 38))
+        await nemesis.repeat(index < 2 ? 15 : 50, 10, () =>
+          nemesis.network(actor, 'refuse', nemesis.random.between(0.2, 4)),
+        )
+      }),
+  },
+
+  /** Outages well below, just below, just above and far above the grace period. */
+  outages: {
+    actors: mixed(),
+    inject: (nemesis) =>
+      forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
+        await nemesis.wait(nemesis.random.between(0, 8))
+        const seconds = [12, 24, 31, 42, 62][index]! + nemesis.random.between(0, 5)
+        await nemesis.network(actor, nemesis.random.pick(OUTAGES), seconds)
+      }),
+  },
+
+  'edge-restarts': {
+    actors: mixed(),
+    async inject(nemesis) {
+      for (const seconds of nemesis.random.shuffled([0, 0, 3, 12, 36])) {
+        await (seconds > 0 && nemesis.random.next() < 0.4
+          ? nemesis.freezeEdge(seconds)
+          : nemesis.killEdge(seconds))
+        await nemesis.wait(nemesis.random.between(1, 9))
+      }
+    },
+  },
+
+  /** Laptops sleep. Three of them have direct links to each other, which documents hold open. */
+  sleep: {
+    actors: mixed().map((actor) => (actor.name === 'bob' ? { ...actor, transport: 'tcp' } : actor)),
+    inject: (nemesis) =>
+      forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
+        await nemesis.wait(nemesis.random.between(0, 10))
+        await nemesis.freeze(actor, [4, 18, 26, 36, 62][index]! + nemesis.random.between(0, 4))
+      }),
+  },
+
+  /** Clients are killed, or close in the middle of their work. */
+  crashes: {
+    actors: mixed(),
+    inject: (nemesis) =>
+      nemesis.repeat(45, 7, () => {
+        const actor = nemesis.random.pick(nemesis.actors)
+        return nemesis.random.next() < 0.35
+          ? nemesis.reload(actor)
+          : nemesis.crash(actor, nemesis.random.pick([0, 0, 5]))
+      }),
+  },
+
+  blackout: {
+    actors: mixed(),
+    async inject(nemesis) {
+      for (let count = 0; count < 2; count++) {
+        await nemesis.wait(nemesis.random.between(5, 12))
+        await nemesis.blackout()
+      }
+    },
+  },
+
+  /** Clocks are wrong from the start, and then jump in both directions while the clients run. */
+  clocks: {
+    actors: mixed().map((actor, index) => ({
+      ...actor,
+      clockOffsetMs: [10 * MINUTE_MS, -10 * MINUTE_MS, DAY_MS, -DAY_MS, 0][index]!,
+    })),
+    inject: (nemesis) =>
+      forEach(nemesis.actors, (actor) =>
+        nemesis.repeat(45, 20, async () => {
+          await nemesis.setClock(
+            actor,
+            nemesis.random.pick([0, 10 * MINUTE_MS, -10 * MINUTE_MS, DAY_MS, -DAY_MS]),
+          )
+          if (nemesis.random.next() < 0.4) await nemesis.network(actor, 'refuse', 2)
+        }),
+      ),
+  },
+
+  /** Tokens last 20 seconds. They expire during outages, and the server that issues them fails too. */
+  tokens: {
+    actors: mixed(),
+    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 10_000 },
+    async inject(nemesis) {
+      const faults = nemesis.random.shuffled([
+        (actor: Actor) => nemesis.network(actor, 'blackhole', 28),
+        (actor: Actor) => nemesis.freeze(actor, 28),
+        (actor: Actor) => nemesis.failTokenServer(actor, 35),
+        (actor: Actor) => Promise.all([nemesis.failTokenServer(actor, 12), nemesis.crash(actor, 2)]),
+        (actor: Actor) => nemesis.wait(10).then(() => nemesis.failTokenServer(actor, 8)),
+      ])
+      await forEach(nemesis.actors, (actor, index) => faults[index]!(actor))
+      await nemesis.wait(12)
+      await nemesis.killEdge(22)
+    },
+  },
+
+  /** The edge's objects hibernate, also while a client is offline. */
+  hibernation: {
+    actors: mixed(),
+    async inject(nemesis) {
+      for (const seconds of nemesis.random.shuffled([16, 42])) {
+        const outage = nemesis.network(
+          nemesis.random.pick(nemesis.actors),
+          nemesis.random.pick(OUTAGES),
+          seconds,
+        )
+        await nemesis.wait(2)
+        await Promise.all([outage, nemesis.idle(seconds)])
+        await nemesis.wait(8)
+      }
+    },
+  },
+
+  /** Rooms of more than ten use broadcasts, and keep presence at the edge. The long outage shrinks this one to nine for a while. */
+  'large-room': {
+    actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
+      name,
+      transport: 'relay',
+      clients: 3,
+      identity: false,
+      activities: ['unicast', 'broadcast', 'request', 'presence', 'topic'],
+      callsPerSecond: 0.7,
+    })),
+    inject: (nemesis) =>
+      forEach(nemesis.random.shuffled(nemesis.actors), (actor, index) =>
+        index === 0
+          ? nemesis.wait(10).then(() => nemesis.network(actor, nemesis.random.pick(OUTAGES), 45))
+          : nemesis.repeat(55, 20, () => briefFault(nemesis, actor)),
+      ),
+  },
+
+  /** TCP and WebRTC links stall and break: alone, during an outage of the edge, and together with it. */
+  'direct-links': {
+    actors: (['tcp', 'tcp', 'webrtc', 'webrtc'] as const).map((transport, index) => ({
+      name: ['ada', 'bob', 'cyd', 'dan'][index]!,
+      transport,
+      activities: [...MESSAGING, 'edit'],
+    })),
+    inject: (nemesis) =>
+      forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
+        const { random } = nemesis
+        const breakLinks = () =>
+          nemesis.directLinks(actor, random.pick(['stalled', 'cut'] as const), random.between(0.5, 12))
+        if (index === 0) await nemesis.network(actor, 'refuse', 40).then(breakLinks)
+        else if (index === 1)
+          await nemesis.wait(20).then(() => nemesis.isolate(actor, random.between(22, 40)))
+        else await nemesis.repeat(55, 14, breakLinks)
+      }),
+  },
+
+  /** Ada has two tabs on her laptop, a second process there that shares their storage, and a phone. */
+  devices: {
+    actors: [
+      {
+        name: 'laptop',
+        identity: 'ada',
+        transport: 'tcp',
+        clients: 2,
+        activities: [...MESSAGING, 'edit'],
+        callsPerSecond: 2,
+      },
+      {
+        name: 'script',
+        identity: 'ada',
+        device: 'laptop',
+        transport: 'relay',
+        activities: ['edit'],
+        callsPerSecond: 0.5,
+      },
+      {
+        name: 'phone',
+        identity: 'ada',
+        transport: 'relay',
+        activities: [...MESSAGING, 'edit'],
+        callsPerSecond: 2,
+      },
+      { name: 'bob', transport: 'tcp', activities: [...MESSAGING, 'edit'] },
+      { name: 'hermit', transport: 'relay', activities: ['mail'], callsPerSecond: 0.7 },
+    ],
+    async inject(nemesis) {
+      const [laptop, script, phone, bob] = nemesis.actors as [Actor, Actor, Actor, Actor]
+      const onLaptop = nemesis.random.shuffled([
+        () => nemesis.reload(laptop),
+        () => nemesis.reload(laptop),
+        () => nemesis.crash(script, 1),
+        () => nemesis.isolate(laptop, 8),
+        () => nemesis.freeze(laptop, 6),
+      ])
+      const disturbLaptop = async () => {
+        for (const inject of onLaptop) await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
+      }
+      await Promise.all([
+        disturbLaptop(),
+        nemesis.crash(phone, 6).then(() => nemesis.network(phone, nemesis.random.pick(OUTAGES), 36)),
+        nemesis.repeat(45, 20, () => briefFault(nemesis, bob, 6)),
+      ])
+    },
+  },
+
+  /** The first of two edges fails for everyone, and later for one client only. Each edge has its own DHT and agreements, so neither is used. */
+  failover: {
+    actors: mixed([...MESSAGING, 'edit'], 'webrtc'),
+    edges: 2,
+    async inject(nemesis) {
+      const { random } = nemesis
+      const seconds = random.between(20, 40)
+      const failure = random.next() < 0.5 ? nemesis.killEdge(seconds) : nemesis.freezeEdge(seconds)
+      await Promise.all([failure, nemesis.wait(14).then(() => nemesis.killEdge(0, 1))])
+      await nemesis.wait(25)
+      await nemesis.network(random.pick(nemesis.actors), random.pick(OUTAGES), 12, 0)
+    },
+  },
+
+  /** Two tabs of a real Chromium, with WebRTC to a Node peer. */
+  browser: {
+    actors: [
+      {
+        name: 'ada',
+        transport: 'browser',
+        clients: 2,
+        activities: [...MESSAGING, 'edit'],
+        callsPerSecond: 1.5,
+      },
+      { name: 'bob', transport: 'webrtc', activities: [...MESSAGING, 'edit'], callsPerSecond: 2 },
+      { name: 'cyd', transport: 'relay', activities: [...MESSAGING, 'edit'], callsPerSecond: 2 },
+    ],
+    async inject(nemesis) {
+      const browser = nemesis.actor('ada')
+      const [offline, asleep] = nemesis.random.shuffled([18, 36]) as [number, number]
+      const faults = nemesis.random.shuffled([
+        () => nemesis.network(browser, 'refuse', offline),
+        () => nemesis.freeze(browser, asleep),
+        () => nemesis.directLinks(browser, nemesis.random.pick(['stalled', 'cut'] as const), 5),
+        () => nemesis.reload(browser),
+        () => nemesis.crash(browser, 0),
+      ])
+      for (const inject of faults) await inject().then(() => nemesis.wait(nemesis.random.between(2, 6)))
+    },
+  },
+}

@@ -1,0 +1,439 @@
+// One client under test. It behaves like a busy application: it uses several features at once, through the public API only, and records
+// every call, result and event. It judges nothing; check.ts does that afterwards. The same code runs in Node and in a page.
+
+import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
+import { openDht } from '../../client/dht/index.ts'
+import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  type ByteStream,
+  type IncomingFile,
+  type Peer,
+  type Room,
+  type Waypost,
+  WaypostError,
+} from '../../client/index.ts'
+import { openTopic, type Topic } from '../../client/topics/index.ts'
+import type {
+  CallDetails,
+  CallKind,
+  CallResult,
+  ClientEvent,
+  ClientName,
+  Key,
+  MessageKind,
+} from './events.ts'
+import { bytesOf, isIntact, Random } from './payloads.ts'
+
+/** How often each activity is chosen, relative to the others. */
+const WEIGHTS = {
+  unicast: 50,
+  broadcast: 40,
+  request: 20,
+  presence: 25,
+  stream: 5,
+  file: 4,
+  mail: 15,
+  topic: 25,
+  edit: 20,
+  dht: 3,
+  vote: 1,
+  churn: 3,
+}
+
+export type Activity = keyof typeof WEIGHTS
+
+export const ROOM_ACTIVITIES: readonly Activity[] = [
+  'unicast',
+  'broadcast',
+  'request',
+  'presence',
+  'stream',
+  'file',
+]
+
+const TRANSFER_BYTES_MAX = 400_000
+/** A stream begins with its key and its size, padded to this length. */
+const STREAM_HEADER_BYTES = 32
+/** An application would stop sending at some point, too. */
+const PENDING_CALLS_MAX = 200
+const OPEN_ATTEMPTS_MAX = 20
+
+export interface WorkloadOptions {
+  readonly name: ClientName
+  readonly seed: number
+  readonly activities: readonly Activity[]
+  readonly callsPerSecond: number
+}
+
+/** What an application would know about its users. */
+export interface Roster {
+  /** The ids of all persistent identities in the run, by name. */
+  readonly ids: Readonly<Record<string, string>>
+  /** The ids of the agreement's members. */
+  readonly voters: readonly string[]
+}
+
+/** What a client shows at one moment. Features that it does not use are undefined. */
+export interface Snapshot {
+  readonly name: ClientName
+  readonly isOnline: boolean
+  readonly edge: string
+  readonly unsent: number
+  readonly directLinks: number
+  readonly pendingCalls: readonly string[]
+  readonly room:
+    | { readonly state: string; readonly version: number; readonly peers: readonly string[] }
+    | undefined
+  readonly sideRoom: readonly string[] | undefined
+  readonly topic: { readonly state: string; readonly size: number } | undefined
+  readonly document: { readonly state: string; readonly content: string } | undefined
+  readonly agreement: string | undefined
+}
+
+interface Presence {
+  readonly name: ClientName
+  readonly version: number
+}
+
+interface Message {
+  readonly kind: MessageKind
+  readonly key: Key
+  readonly size: number
+  readonly bytes: Uint8Array
+}
+
+const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+const readAll = async ({ readable }: ByteStream) => new Uint8Array(await new Response(readable).arrayBuffer())
+
+export class Workload {
+  readonly #waypost: Waypost
+  readonly #options: WorkloadOptions
+  readonly #record: (event: ClientEvent) => void
+  readonly #random: Random
+  readonly #pending = new Map<Key, CallKind>()
+  #ids: Roster['ids'] = {}
+  #calls = 0
+  #edits = 0
+  #presenceVersion = 0
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #room: Room<Presence> | undefined
+  #sideRoom: Room<Presence> | undefined
+  #topic: Topic<Message> | undefined
+  #document: SharedDocument | undefined
+  #agreement: Agreement | undefined
+
+  constructor(waypost: Waypost, options: WorkloadOptions, record: (event: ClientEvent) => void) {
+    this.#waypost = waypost
+    this.#options = options
+    this.#record = record
+    this.#random = new Random(`${options.seed} ${options.name}`)
+    if (this.#uses('mail'))
+      waypost.channel<Message>('mail').on('message', (message, { via }) => this.#received(message, via))
+  }
+
+  id(): string {
+    return this.#waypost.id
+  }
+
+  /** Opens what the activities need, and tries again after a failure, as an application would. */
+  async open({ ids, voters }: Roster): Promise<void> {
+    this.#ids = ids
+    const insist = async (kind: CallKind, open: () => Promise<undefined>) => {
+      for (let attempt = 0; attempt < OPEN_ATTEMPTS_MAX && !(await this.#call(kind, {}, open)); attempt++)
+        await sleep(1_000)
+    }
+    await Promise.all([
+      this.#uses(...ROOM_ACTIVITIES) && insist('open-room', () => this.#openRoom()),
+      this.#uses('topic') && insist('open-topic', () => this.#openTopic()),
+      this.#uses('edit') && insist('open-document', () => this.#openDocument()),
+      this.#uses('vote') && insist('open-agreement', () => this.#openAgreement(voters)),
+    ])
+  }
+
+  /** Starts random activities at random times, until `pause`. */
+  resume(): void {
+    const { activities, callsPerSecond } = this.#options
+    const choices = activities.flatMap((activity) => Array<Activity>(WEIGHTS[activity]).fill(activity))
+    const tick = () => {
+      this.#timer = setTimeout(tick, this.#random.between(0, 2_000 / callsPerSecond))
+      if (this.#pending.size < PENDING_CALLS_MAX) void this.perform(this.#random.pick(choices))
+    }
+    this.pause()
+    tick()
+  }
+
+  pause(): void {
+    clearTimeout(this.#timer)
+  }
+
+  /** Does each activity once, and writes to each member. It runs after the faults, when all of it must work. */
+  async probe(): Promise<void> {
+    const { name, activities } = this.#options
+    const joinSideRoom = async (): Promise<undefined> => {
+      this.#sideRoom = await this.#waypost.join<Presence>('side', { presence: { name } })
+    }
+    await Promise.all([
+      ...activities.map((activity) =>
+        activity === 'churn' ? this.#call('churn', {}, joinSideRoom) : this.perform(activity),
+      ),
+      ...this.#members().map((peer) => this.#toPeer('unicast', peer)),
+    ])
+  }
+
+  async perform(activity: Activity): Promise<unknown> {
+    switch (activity) {
+      case 'broadcast':
+        return this.#room && this.#broadcast(this.#room)
+      case 'presence':
+        return this.#room?.updatePresence({ version: ++this.#presenceVersion })
+      case 'mail':
+        return this.#mail()
+      case 'topic':
+        return this.#topic && this.#sendToTopic(this.#topic)
+      case 'edit':
+        return this.#document && this.#edit(this.#document)
+      case 'dht':
+        return this.#publishOrResolve()
+      case 'vote':
+        return this.#agreement && this.#vote(this.#agreement)
+      case 'churn':
+        return this.#call('churn', {}, () => this.#churn())
+      default:
+        return this.#members().length > 0 && this.#toPeer(activity, this.#random.pick(this.#members()))
+    }
+  }
+
+  recordContent(source: 'device' | 'edge' | 'end'): void {
+    if (this.#document) this.#record({ type: 'content', source, edits: editsIn(this.#document).toArray() })
+  }
+
+  snapshot(): Snapshot {
+    const { online, edge, unsent, links } = this.#waypost.status()
+    const [room, topic, document] = [this.#room, this.#topic, this.#document]
+    return {
+      name: this.#options.name,
+      isOnline: online,
+      edge,
+      unsent,
+      directLinks: links.filter(({ via }) => via === 'direct').length,
+      pendingCalls: [...this.#pending].map(([key, kind]) => `${kind} ${key}`),
+      room: room && {
+        state: room.state,
+        version: this.#presenceVersion,
+        peers: room.peers.map(
+          ({ presence, ...peer }) =>
+            `${presence.name} v${presence.version} ${(peer as { state?: string }).state ?? 'connected'}`,
+        ),
+      },
+      sideRoom: this.#sideRoom?.peers.map(({ presence }) => `${presence.name}`),
+      topic: topic && { state: topic.state, size: topic.size },
+      document: document && {
+        state: document.problem ?? `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
+        content: editsIn(document).toArray().join(),
+      },
+      agreement: this.#agreement?.state,
+    }
+  }
+
+  async close(): Promise<void> {
+    this.pause()
+    await this.#waypost.close()
+  }
+
+  #uses(...activities: readonly Activity[]): boolean {
+    return activities.some((activity) => this.#options.activities.includes(activity))
+  }
+
+  /** Records a call and its outcome. Resolves to true if the call succeeded. */
+  async #call(
+    kind: CallKind,
+    details: CallDetails,
+    run: (key: Key) => Promise<CallResult | undefined>,
+  ): Promise<boolean> {
+    const key: Key = `${this.#options.name}:${++this.#calls}`
+    this.#pending.set(key, kind)
+    this.#record({ type: 'call', key, kind, ...details })
+    try {
+      this.#record({ ...(await run(key)), type: 'resolved', key })
+      return true
+    } catch (error) {
+      const code = error instanceof WaypostError ? error.code : undefined
+      const message = error instanceof WaypostError ? error.message : String((error as Error)?.stack ?? error)
+      this.#record({ type: 'rejected', key, code, message })
+      return false
+    } finally {
+      this.#pending.delete(key)
+    }
+  }
+
+  /** Most messages are small. Some need several frames. */
+  #message(kind: MessageKind, key: Key): Message {
+    const size = kind !== 'topic' && this.#random.next() < 0.03 ? 40_000 : 40
+    return { kind, key, size, bytes: bytesOf(key, size) }
+  }
+
+  /** Returns the reply, in case the message is a request. */
+  #received({ kind, key, size, bytes }: Message, via?: string): Key {
+    this.#record({ type: 'received', kind, key, via, isIntact: isIntact(key, size, bytes) })
+    return key
+  }
+
+  #recordState(of: string) {
+    return (state: string, error?: Error) => this.#record({ type: 'state', of, state, error: error?.message })
+  }
+
+  // ---- the room
+
+  async #openRoom(): Promise<undefined> {
+    const presence = { name: this.#options.name, version: this.#presenceVersion }
+    const room = await this.#waypost.join<Presence>('main', { presence })
+    this.#room = room
+    const sighting = ({ connectionId, presence: { name, version } }: Peer<Presence>) =>
+      ({ type: 'peer', connectionId, name, version }) as const
+    for (const peer of room.peers) this.#record({ ...sighting(peer), event: 'present' })
+    for (const event of ['join', 'update', 'leave', 'missed'] as const)
+      try {
+        room.on(event as 'join', (peer) => this.#record({ ...sighting(peer), event }))
+      } catch {} // TEMPORARY
+    room.on('state', this.#recordState('room'))
+    // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across all three.
+    const chat = room.channel<Message, Key>('chat')
+    chat.on('message', (message, { via }) => this.#received(message, via))
+    chat.on('stream', (stream) => this.#call('read-stream', {}, () => this.#readStream(stream)))
+    chat.on('file', (file) => this.#call('accept-file', {}, () => this.#acceptFile(file)))
+  }
+
+  #members(): readonly Peer<Presence>[] {
+    return this.#room?.peers.filter(({ presence }) => presence.name !== undefined) ?? []
+  }
+
+  #broadcast(room: Room<Presence>): Promise<boolean> {
+    const members = room.peers.map(({ connectionId }) => connectionId)
+    return this.#call('broadcast', { members }, (key) =>
+      room.channel('chat').send(this.#message('broadcast', key)),
+    )
+  }
+
+  #toPeer(kind: 'unicast' | 'request' | 'stream' | 'file', to: Peer<Presence>): Promise<boolean> {
+    const chat = this.#room!.channel('chat')
+    return this.#call(kind, { to: to.presence.name! }, async (key) => {
+      if (kind === 'unicast') return chat.send(this.#message(kind, key), { to })
+      if (kind === 'request') return { reply: await chat.request(this.#message(kind, key), { to }) }
+      const bytes = bytesOf(key, Math.floor(this.#random.next() ** 3 * TRANSFER_BYTES_MAX))
+      if (kind === 'file') await chat.sendFile(new File([bytes], key), { to })
+      else await this.#writeStream(await chat.open({ to }), key, bytes)
+    })
+  }
+
+  async #writeStream({ writable }: ByteStream, key: Key, bytes: Uint8Array): Promise<void> {
+    const parts = [
+      new TextEncoder().encode(`${key} ${bytes.length}`.padEnd(STREAM_HEADER_BYTES)) as Uint8Array,
+    ]
+    for (let at = 0; at < bytes.length; at += parts.at(-1)!.length)
+      parts.push(bytes.subarray(at, at + Math.ceil(this.#random.between(1, 50_000))))
+    // The pauses let faults hit the middle of a stream.
+    const source = new ReadableStream<Uint8Array>({
+      async pull(controller) {
+        await sleep(50)
+        if (parts.length > 0) controller.enqueue(parts.shift()!)
+        else controller.close()
+      },
+    })
+    await source.pipeTo(writable)
+  }
+
+  async #readStream(stream: ByteStream): Promise<undefined> {
+    const all = await readAll(stream)
+    const [key, size] = new TextDecoder().decode(all.subarray(0, STREAM_HEADER_BYTES)).split(' ')
+    this.#received({
+      kind: 'stream',
+      key: key as Key,
+      size: Number(size),
+      bytes: all.subarray(STREAM_HEADER_BYTES),
+    })
+    await stream.writable.close()
+  }
+
+  async #acceptFile(file: IncomingFile): Promise<undefined> {
+    const bytes = new Uint8Array(await (await file.accept()).arrayBuffer())
+    this.#received({ kind: 'file', key: file.name as Key, size: file.size, bytes })
+  }
+
+  // ---- the other features
+
+  #mail(): Promise<boolean> {
+    const to = this.#random.pick(Object.keys(this.#ids).filter((name) => this.#ids[name] !== this.id()))
+    const mail = this.#waypost.channel('mail')
+    return this.#call('mail', { to }, (key) => mail.send(this.#message('mail', key), { to: this.#ids[to]! }))
+  }
+
+  async #openTopic(): Promise<undefined> {
+    this.#topic = await openTopic<Message>(this.#waypost, 'news')
+    this.#topic.on('message', (message, { via }) => this.#received(message, via))
+    this.#topic.on('missed', () => this.#record({ type: 'topic-missed' }))
+    this.#topic.on('state', this.#recordState('topic'))
+  }
+
+  #sendToTopic(topic: Topic<Message>): Promise<boolean> {
+    return this.#call('topic', {}, async (key) => void (await topic.send(this.#message('topic', key))))
+  }
+
+  async #openDocument(): Promise<undefined> {
+    const document = await openDocument(this.#waypost, 'plan', { password: 'correct horse' })
+    this.#document = document
+    this.recordContent('device')
+    document.on('status', () => this.#record({ type: 'saved', level: document.saved, edits: this.#edits }))
+  }
+
+  #edit(document: SharedDocument): void {
+    editsIn(document).push([`${this.#options.name}:${++this.#edits}`])
+    this.#record({ type: 'saved', level: document.saved, edits: this.#edits })
+  }
+
+  #publishOrResolve(): Promise<boolean> {
+    const dht = openDht(this.#waypost)
+    if (this.#random.next() < 0.5)
+      return this.#call('publish', {}, async (key) => ({
+        sequence: `${(await dht.publish('latest', key)).sequence}`,
+      }))
+    const to = this.#random.pick(Object.keys(this.#ids))
+    return this.#call('resolve', { to }, async () => {
+      try {
+        return { sequence: `${(await dht.resolve(this.#ids[to]!, 'latest')).sequence}` }
+      } catch (error) {
+        if (error instanceof WaypostError && error.code === 'not-found') return { sequence: '-1' }
+        throw error
+      }
+    })
+  }
+
+  async #openAgreement(members: readonly string[]): Promise<undefined> {
+    this.#agreement = await openAgreement(await this.#waypost.join('vote'), { members })
+    this.#agreement.on('state', this.#recordState('agreement'))
+    this.#agreement.on('decision', ({ number, key }) =>
+      this.#record({ type: 'decision', number, key: key as Key }),
+    )
+  }
+
+  #vote(agreement: Agreement): Promise<boolean> {
+    return this.#call('vote', {}, async (key) => {
+      const { proof } = await agreement.propose(key, key)
+      return { decision: (await verifyDecision(proof, agreement.id)).number }
+    })
+  }
+
+  /** Opens something and closes it again, often before it has finished opening. */
+  async #churn(): Promise<undefined> {
+    const signal = AbortSignal.timeout(this.#random.pick([1, 30, 200, 20_000]))
+    const open = this.#random.pick<() => Promise<{ close(): Promise<void> }>>([
+      () => this.#waypost.join('side', { signal, presence: { name: this.#options.name } }),
+      () => openTopic(this.#waypost, 'side', { signal }),
+      () => openDocument(this.#waypost, 'side', { signal }),
+    ])
+    const opened = await open()
+    await sleep(this.#random.pick([0, 50, 1_500]))
+    await opened.close()
+  }
+}
+
+const editsIn = ({ doc }: SharedDocument) => doc.getArray<Key>('edits')
