@@ -73,7 +73,8 @@ export async function openAgreement<Value = unknown>(
   const agreement = new OpenAgreement(host, { ...place, tag, release }, options as AgreementOptions)
   open.set(name, agreement)
   try {
-    const hint = 'Is the edge running? A long history needs a larger `timeoutMs`.'
+    const hint = () =>
+      (agreement.edge.cause as Error | undefined)?.message ?? 'A long history needs a larger `timeoutMs`.'
     return (await within('opening the agreement', agreement.start(), options, hint)) as Agreement<Value>
   } catch (error) {
     await agreement.close()
@@ -120,7 +121,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
 }
 
 function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
-  const room = host.joinRoom(NETWORK_ROOM)
+  const room = host.joinRoom(NETWORK_ROOM, Number.POSITIVE_INFINITY) // The agreement's own timeout ends it.
   return {
     name: NETWORK_ROOM,
     tabs: () => room.members,

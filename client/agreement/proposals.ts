@@ -57,13 +57,18 @@ export async function within<Result>(
   what: string,
   promise: Promise<Result>,
   limits: Limits,
-  hint: string,
+  hint: string | (() => string),
 ): Promise<Result> {
   const { timeoutMs = TIMEOUT_MS, signal } = limits
   const { promise: ended, reject } = Promise.withResolvers<never>()
   const abort = () => reject(new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason }))
   const timer = setTimeout(
-    () => reject(new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, { hint })),
+    () =>
+      reject(
+        new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, {
+          hint: typeof hint === 'string' ? hint : hint(),
+        }),
+      ),
     timeoutMs,
   )
   signal?.addEventListener('abort', abort)

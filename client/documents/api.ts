@@ -2,9 +2,10 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
+import type { WaypostError } from '../../protocol/core/errors.ts'
 import type { Closable, Limits, On } from '../core/api/types.ts'
 
-/** The limits apply to joining by an invitation, which needs the edge. Default: 20 seconds. */
+/** `timeoutMs` (default: 30 seconds) and `signal` limit the opening. Only joining by an invitation waits for the edge. */
 export interface DocumentOptions extends Limits {
   /** Everyone who knows name and password can read and write. Without it, the document is yours, and you invite others. */
   readonly password?: string
@@ -29,6 +30,8 @@ export interface SharedDocument extends Closable {
   /** Where all edits in `doc` are by now. `device` needs a kept identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly problem: DocumentProblem | undefined
+  /** The cause of the problem `refused`, if the edge or your `token()` gave one. */
+  readonly error: WaypostError | undefined
   readonly members: DocumentMembers
   /** `status`: `role`, `synced`, `saved` or `problem` changed. */
   readonly on: On<{ status(document: SharedDocument): void; members(members: Member[]): void }>

@@ -3,6 +3,7 @@
 
 import * as Y from 'yjs'
 import { concat } from '../../protocol/core/crypto/suite.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { decodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
@@ -22,14 +23,13 @@ interface CatalogueItem extends CatalogueNote {
   readonly days: readonly number[]
 }
 
-const LIST_TIMEOUT_MS = 3_000
 const SYNC_TIMEOUT_MS = 60_000
 
 const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
 /** Asks the edge first. Without it, resolves to what this device knows. */
-export async function listCatalogue(documents: OpenDocuments): Promise<ListedDocument[]> {
-  const items = await readCatalogue(documents, LIST_TIMEOUT_MS)
+export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
+  const items = await readCatalogue(documents, edgeWaitMs)
   return [...items]
     .map(([id, { name, bytes, openedAtMs }]) => {
       return {
@@ -102,6 +102,7 @@ async function findNews({ host, edge }: OpenDocuments, names: string[]): Promise
   })
   const body = concat(await Promise.all(requests))
   const response = await edge.fetch('v1/documents/sync', { method: 'POST', body, signal: host.signal })
+  if (response.status === 403) throw new WaypostError('not-allowed', 'the edge refused to sync documents')
   if (!response.ok) throw new Error(`the edge answered ${response.status}`)
   return response.json()
 }

@@ -182,7 +182,7 @@ export class DeviceLog {
         for (const [key, value] of changes) if (this.#changes.get(key) === value) this.#changes.delete(key)
         this.hasFailed = false
       } catch {
-        this.hasFailed = true
+        this.hasFailed = true // The application sees the problem `storage-failed`.
       }
       this.onCommit()
     })

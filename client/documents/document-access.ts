@@ -37,6 +37,6 @@ export async function seedOfPassword(host: FeatureHost, name: string, password: 
   const stored = await storage.get(key)
   if (stored !== undefined) return stored
   const seed = await passwordSeed(crypto.subtle as unknown as Subtle, network, name, password)
-  storage.commit(new Map([[key, seed]])).catch(() => {})
+  storage.commit(new Map([[key, seed]])).catch(() => {}) // Then the next opening derives it again.
   return seed
 }

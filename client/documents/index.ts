@@ -2,16 +2,22 @@
 
 import * as Y from 'yjs'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
-import type { Waypost } from '../core/api/types.ts'
+import type { Limits, Waypost } from '../core/api/types.ts'
+import { loadFailed } from '../core/edge/load-failure.ts'
+import type { FeatureHost } from '../core/features/feature-host.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
 import { checkOptions } from '../core/options.ts'
 import type { DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
+import { within } from './deadline.ts'
 import { FOLDERS } from './device-log.ts'
 import { linkAccess, ownAccess, seedOfPassword, sharedAccess } from './document-access.ts'
 import { parseLink } from './document-link.ts'
 import { OpenDocuments } from './open-documents.ts'
+import type { Replica } from './replica.ts'
 
 export type {
   DocumentMembers,
@@ -29,15 +35,49 @@ export { fields } from './fields.ts'
 /** The documents that the application opens get the network first. */
 const FIRST_SYNC_MS = 3_000
 const SYNC_PERIOD_MS = 10 * 60_000
+/** How long `listDocuments` waits for the lists of the identity's other devices. */
+const LIST_WAIT_MS = 3_000
 
-/** Resolves with the content that this device has. Only the first opening of a link waits for the edge. */
+/**
+ * Opens a document, and resolves with the content that this device has. Only the first opening of a link waits for the edge.
+ *
+ * The document reconnects by itself. If the edge or your `token()` refuses the user, `problem` becomes `refused`, and `error` says why.
+ *
+ * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if a link does not let this identity in.
+ * @example
+ * const notes = await openDocument(waypost, 'notes')
+ * notes.doc.getText('body').insert(0, 'Works offline.')
+ */
 export async function openDocument(
   waypost: Waypost,
   nameOrLink: string,
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
-  const { link, password, doc, initial, schema } = checked(nameOrLink, options)
+  const settings = checked(nameOrLink, options)
   const host = hostOf(waypost, 'documents')
+  host.edges.forgetRefusal()
+  let replica: Replica | undefined
+  const deadline = { ...options, closed: host.signal, cause: () => replica?.log.cause }
+  return within('openDocument', deadline, async (signal) => {
+    const loaded = await load(host, nameOrLink, settings)
+    replica = loaded.replica
+    const documents = OpenDocuments.of(host)
+    // If the deadline has passed, this closes the replica again.
+    const limits = { signal, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    const document = await documents.connect(loaded.access, replica, limits, loaded.note)
+    void documents.link(document, waypost)
+    loaded.note()
+    if (host.isKept) {
+      syncLater(documents)
+      persistAfterFirstEdit(settings.doc)
+    }
+    return document
+  })
+}
+
+/** Reads a document from this device. `note` records it for the catalogue. */
+async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<typeof checked>) {
+  const { link, password, doc, initial, schema } = settings
   const documents = OpenDocuments.of(host)
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrLink, password)
   if (link !== undefined && link.seed === undefined)
@@ -54,38 +94,50 @@ export async function openDocument(
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (replica.membership.slot) documents.note(access, { ...item, bytes })
   }
-  const document = await documents.connect(access, replica, options, note)
-  void documents.link(document, waypost)
-  note()
-  if (host.isKept) syncLater(documents)
-  // Browsers evict the storage of sites that did not ask. Safari does after seven days.
-  if (host.isKept)
-    doc.on('update', function ask(_update, _origin, _doc, { local }) {
-      if (!local) return
-      doc.off('update', ask)
-      globalThis.navigator?.storage?.persist?.().catch(() => {})
-    })
-  return document
+  return { access, replica, note }
 }
 
-/** Resolves to the documents that this identity has opened on any device, the latest first. Waits three seconds for the edge. */
-export async function listDocuments(waypost: Waypost): Promise<ListedDocument[]> {
-  const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
-  if (documents.host.isKept) syncLater(documents)
-  return (await import('./catalogue.ts')).listCatalogue(documents)
+/** Browsers evict the storage of sites that did not ask to keep it. Safari does after seven days. */
+function persistAfterFirstEdit(doc: Y.Doc): void {
+  doc.on('update', function ask(_update, _origin, _doc, { local }) {
+    if (!local) return
+    doc.off('update', ask)
+    globalThis.navigator?.storage?.persist?.().catch(() => {}) // The browser is free to decline anyway.
+  })
+}
+
+/**
+ * Resolves to the documents that this identity has opened on any device, the latest first. It waits up to three seconds for the edge, or
+ * half of `timeoutMs` if that is less, and then answers with what this device knows.
+ *
+ * @example
+ * for (const { name, link } of await listDocuments(waypost)) console.log(name ?? link)
+ */
+export async function listDocuments(waypost: Waypost, options: Limits = {}): Promise<ListedDocument[]> {
+  checkOptions('listDocuments', options, ['timeoutMs', 'signal'])
+  const host = hostOf(waypost, 'documents')
+  const documents = OpenDocuments.of(host)
+  host.edges.forgetRefusal()
+  if (host.isKept) syncLater(documents)
+  const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
+  return within('listDocuments', { ...options, closed: host.signal }, async () =>
+    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),
+  )
 }
 
 /** Starts the background sync, unless it runs already. */
 function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
   const run = async () => {
-    let waitMs = SYNC_PERIOD_MS
+    let waitMs: number | undefined = SYNC_PERIOD_MS
     try {
       await (await import('./catalogue.ts')).syncClosedDocuments(documents)
-    } catch {
-      waitMs = DOCUMENT_RETRY_MS
+    } catch (error) {
+      // Open documents report a refusal. The next `openDocument` or `listDocuments` starts the sync again.
+      if (error instanceof WaypostError && error.code === 'not-allowed') waitMs = undefined
+      else waitMs = DOCUMENT_RETRY_MS
     }
     documents.syncTimer = undefined
-    syncLater(documents, waitMs)
+    if (waitMs !== undefined) syncLater(documents, waitMs)
   }
   if (documents.host.signal.aborted) return
   documents.syncTimer ??= setTimeout(run, delayMs)

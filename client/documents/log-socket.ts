@@ -1,12 +1,17 @@
 // Keeps the socket to a document's log open.
 
+import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_PING_MS } from '../../protocol/documents/limits.ts'
 import type { EdgeAccess } from '../core/edge/edge-access.ts'
 import { SocketRunner } from '../core/edge/socket-runner.ts'
+import { roomErrorOf } from '../core/room/room-error.ts'
 import type { KeptSocket, SocketListener } from './log-sync.ts'
+
+/** These end a socket, but a later one may be accepted. */
+const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
 export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): KeptSocket {
   const socket = new SocketRunner({
@@ -23,10 +28,13 @@ export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketList
       socket.accepted()
       listener.received(frame)
     },
-    lost: () => listener.lost(false),
-    ended: () => {
+    lost: () => listener.lost(),
+    ended: (reason, { cause }) => {
       socket.close()
-      listener.lost(true)
+      listener.lost({
+        error: roomErrorOf(reason, id, cause, edge.url),
+        isPermanent: !TEMPORARY.includes(reason),
+      })
     },
   })
   socket.give({ kind: 'start' })

@@ -20,16 +20,24 @@ import { LogConnection, SyncFailure } from './log-connection.ts'
 import { LogContent } from './log-content.ts'
 import type { Membership } from './membership.ts'
 
+export interface Refusal {
+  readonly error: WaypostError
+  /** False if a later socket may be accepted, for instance because the document has too many sockets now. */
+  readonly isPermanent: boolean
+}
+
 export interface SocketListener {
   /** Called for each attempt to connect. Returns the first frame. */
   connecting(): Uint8Array
   received(frame: DocumentFrame): void
-  /** After a final loss, the socket does not connect again. */
-  lost(isFinal: boolean): void
+  /** After a refusal, the socket does not connect again. */
+  lost(refusal?: Refusal): void
 }
 
 /** A socket that connects again by itself. */
 export interface KeptSocket {
+  /** Why it is not connected, if that is known. */
+  readonly cause?: unknown
   send(frame: Uint8Array): void
   close(): void
 }
@@ -69,6 +77,8 @@ const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
 export class LogSync {
   /** True after the present socket has read the whole log once. */
   isSynced = false
+  /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
+  refusal: Refusal | undefined
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
@@ -101,6 +111,11 @@ export class LogSync {
     return this.#isDisputed ? 'checkpoint-mismatch' : undefined
   }
 
+  /** Why the document is not connected, if that is known. */
+  get cause(): unknown {
+    return this.#socket?.cause ?? this.refusal?.error
+  }
+
   /** Resolves when the tasks that wait now are done. */
   get idle(): Promise<void> {
     return this.#tasks
@@ -120,7 +135,7 @@ export class LogSync {
         return this.readFrame
       },
       received: (frame) => this.#receive(frame),
-      lost: (isFinal) => (isFinal ? this.#pause('refused') : this.#lost()),
+      lost: (refusal) => (refusal ? this.#pause('refused', refusal) : this.#lost()),
     })
   }
 
@@ -206,7 +221,7 @@ export class LogSync {
       throw new SyncFailure()
     }
     const updates = await this.#content.read(connection, page)
-    this.#readProblem = undefined
+    this.#readProblem = this.refusal = undefined
     if (page.votes.length > 0) {
       this.#isDisputed = false
       this.#appendAtMs = 0 // The checkpoint may have made room.
@@ -307,9 +322,12 @@ export class LogSync {
     this.#lost()
   }
 
-  #pause(problem: DocumentProblem | undefined): void {
+  #pause(problem: DocumentProblem | undefined, refusal?: Refusal): void {
     this.#readProblem = problem
+    this.refusal = refusal
     this.#disconnect()
+    if (refusal?.isPermanent) for (const { reject } of this.rosterTasks) reject(refusal.error)
+    if (refusal?.isPermanent || problem === 'removed') return
     const waitMs = problem === undefined ? RESTART_MS : DOCUMENT_RETRY_MS
     this.#setAlarm(this.#options.time.nowMs() + waitMs, () => this.connect())
   }

@@ -11,7 +11,6 @@ import type { Replica } from './replica.ts'
 
 /** A newcomer connects to this many members. Updates travel on from there. */
 const LINKS_MAX = 3
-const JOIN_TIMEOUT_MS = 60_000
 
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
@@ -31,7 +30,7 @@ export async function joinMemberRoom(
   const room = hostOf(waypost, 'documents').links.joinRoom({
     name: `waypost/documents/${name}`,
     metadata: NO_BYTES,
-    joinTimeoutMs: JOIN_TIMEOUT_MS,
+    joinTimeoutMs: Number.POSITIVE_INFINITY,
     accept: async ({ id, connectionId }) => {
       await log.idle
       const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
@@ -42,7 +41,7 @@ export async function joinMemberRoom(
       for (const tab of [...members.values()].slice(-LINKS_MAX)) hold(tab)
     },
     memberLeft: ({ connectionId }) => void members.delete(connectionId),
-    closed: () => {},
+    closed: () => {}, // The edge refused the room for good. Updates still go through the log.
   })
   return () => {
     room.leave()

@@ -79,6 +79,7 @@ export class OpenDocuments {
     const rows = new Map<string, Uint8Array>()
     rows.set(`${FOLDERS.opened}${idText}/${Math.floor(note.openedAtMs / DAY_MS)}`, encodeCbor([note], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
+    // The document's own log reports `storage-failed`, and the next opening or closing writes the note again.
     this.host.storage.commit(rows).catch(() => {})
   }
 
@@ -122,6 +123,7 @@ export class OpenDocuments {
     }
     try {
       this.host.signal.throwIfAborted()
+      limits?.signal?.throwIfAborted()
       replica.log.connect()
       if (replica.membership.slot === undefined) await join(document, limits)
     } catch (error) {
@@ -161,6 +163,7 @@ export class OpenDocuments {
 async function join(document: SyncedDocument, limits?: Limits): Promise<void> {
   const isRefused = () => ['removed', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
+  if (document.error !== undefined) throw document.error
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',

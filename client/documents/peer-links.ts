@@ -50,6 +50,7 @@ export class PeerLinks {
     if (known !== undefined) this.#replica.peers.remove(known)
     this.#peers.delete(tab.connectionId)
     if (!isConnected) return
+    // The log at the edge has every edit too, and the peers compare their states when they are linked again.
     const send = (message: Uint8Array) =>
       void this.#host.send(tab, concat([this.#tag, message])).catch(() => {})
     const peer = { name: tab.connectionId, id: parsePeerId(tab.id), send }
@@ -68,7 +69,11 @@ export class PeerLinks {
     if (this.#replica.others === 0 || !this.#host.links.canConnect) return
     this.#leaveRoom ??= import('./member-room.ts')
       .then((code) => code.joinMemberRoom(this.#waypost, this.#replica, toBase64url(this.#tag).slice(0, 22)))
-      .catch(() => undefined) // Without the room, updates take the edge.
+      // The code did not load. Updates go through the edge, and the next change imports it again.
+      .catch(() => {
+        this.#leaveRoom = undefined
+        return undefined
+      })
   }
 
   close(): void {

@@ -5,6 +5,7 @@ import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { isPeerId, peerIdText } from '../../protocol/core/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import { Listeners } from '../core/api/listeners.ts'
@@ -13,11 +14,11 @@ import type { FeatureHost } from '../core/features/feature-host.ts'
 import { wallClockMs } from '../core/machine-runner.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
+import { within } from './deadline.ts'
 import { formatLink, parseLink } from './document-link.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { Replica } from './replica.ts'
 
-const EDGE_TIMEOUT_MS = 20_000
 /** `close()` waits this long for the edge to take the last edits. */
 const FAREWELL_MS = 1_000
 
@@ -74,6 +75,10 @@ export class SyncedDocument implements SharedDocument {
     return this.#replica.device.hasFailed ? 'storage-failed' : this.#replica.log.problem
   }
 
+  get error(): WaypostError | undefined {
+    return this.#replica.log.refusal?.error
+  }
+
   readonly on: SharedDocument['on'] = (event, listener) => this.#listeners.add(event, listener)
 
   /** Emits an event for each thing that has changed. */
@@ -108,14 +113,15 @@ export class SyncedDocument implements SharedDocument {
 
   async #close(): Promise<void> {
     const { log } = this.#replica
-    const flushed = log.sendDue(true).then(() => log.idle)
-    let timer: ReturnType<typeof setTimeout> | undefined
-    await Promise.race([flushed, new Promise((resolve) => (timer = setTimeout(resolve, FAREWELL_MS)))])
-    clearTimeout(timer)
+    await atMost(
+      FAREWELL_MS,
+      log.sendDue(true).then(() => log.idle),
+    )
     this.doc.once('update', () => {
       this.#hasLateEdit = true
     })
-    await this.#replica.close()
+    // If the device's storage hangs, `saved` stays `memory`.
+    await atMost(DEFAULT_TIMEOUT_MS - FAREWELL_MS, this.#replica.close())
     this.#closed()
   }
 
@@ -163,28 +169,22 @@ export class SyncedDocument implements SharedDocument {
       throw new WaypostError('not-allowed', `${what}: this client is no member`, {
         hint: 'Ask for a new link.',
       })
+    if (log.refusal?.isPermanent) throw log.refusal.error
     const task = { ...Promise.withResolvers<void>(), build }
     log.rosterTasks.add(task)
     void log.sendDue()
     await this.#within(what, task.promise, options).finally(() => log.rosterTasks.delete(task))
   }
 
-  #within(what: string, promise: Promise<void>, { timeoutMs, signal }: Limits = {}): Promise<void> {
-    const signals = AbortSignal.any([this.#host.signal, ...(signal ? [signal] : [])])
-    return new Promise((resolve, reject) => {
-      const late = () => reject(new WaypostError('edge-unreachable', `${what}: the edge did not answer`))
-      const timer = setTimeout(late, timeoutMs ?? EDGE_TIMEOUT_MS)
-      const abort = () => {
-        clearTimeout(timer)
-        const cause = signals.reason
-        reject(signal?.aborted ? new WaypostError('aborted', `${what} was aborted`, { cause }) : cause)
-      }
-      if (signals.aborted) abort()
-      signals.addEventListener('abort', abort)
-      promise.then(resolve, reject).finally(() => {
-        clearTimeout(timer)
-        signals.removeEventListener('abort', abort)
-      })
-    })
+  #within(what: string, promise: Promise<void>, limits?: Limits): Promise<void> {
+    const cause = () => this.#replica.log.cause
+    return within(what, { ...limits, closed: this.#host.signal, cause }, () => promise)
   }
+}
+
+/** Resolves as the promise does, or after that time. */
+async function atMost(timeoutMs: number, promise: Promise<void>): Promise<void> {
+  let timer: ReturnType<typeof setTimeout> | undefined
+  const late = new Promise((resolve) => (timer = setTimeout(resolve, timeoutMs)))
+  await Promise.race([promise, late]).finally(() => clearTimeout(timer))
 }

@@ -2,6 +2,7 @@
 // failure is one of them, because callers retry later instead of reporting it.
 
 import { type Challenge, readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
 import { isPeerId } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
@@ -38,14 +39,14 @@ interface Answer {
 
 export class MailboxApi {
   readonly #edge: EdgeAccess
-  readonly #denied: (reason: string) => void
+  readonly #denied: (error: WaypostError) => void
   readonly #closing = new AbortController()
   /** Requests for a peer's first device do not name it. This saves the edge a look-up. */
   readonly #firstDevices = new Map<PeerId, PeerId | undefined>()
   #requests = new AbortController()
 
-  /** `denied` is called when a closed edge refuses the user. */
-  constructor(edge: EdgeAccess, denied: (reason: string) => void = () => {}) {
+  /** `denied` is called when a closed edge or the application's `token()` refuses the user. */
+  constructor(edge: EdgeAccess, denied: (error: WaypostError) => void = () => {}) {
     this.#denied = denied
     this.#edge = edge
   }
@@ -145,9 +146,10 @@ export class MailboxApi {
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const answer = { status: response.status, body }
       const { code, message } = errorOf(answer)
-      if (code === 'not-allowed') this.#denied(String(message))
+      if (code === 'not-allowed') this.#denied(new WaypostError('not-allowed', String(message)))
       return answer
-    } catch {
+    } catch (error) {
+      if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)
       return undefined
     }
   }

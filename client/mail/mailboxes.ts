@@ -1,6 +1,7 @@
 // This client's mailboxes: one at each edge that the application named, all open at once. An envelope may lie at one edge only. If
 // it lies at two, the client reads it once and deletes both copies.
 
+import type { WaypostError } from '../../protocol/core/errors.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
@@ -20,7 +21,7 @@ export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
 export interface MailboxesListener {
   /** The edge in use refuses the user. */
-  denied(reason: string): void
+  denied(error: WaypostError): void
   /** The mailbox at the edge in use opened. */
   opened(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -138,7 +139,7 @@ export class Mailboxes {
       edge,
       api: new MailboxApi(
         edge,
-        (reason) => edge === this.#host.edges.working[0] && this.#listener.denied(reason),
+        (error) => edge === this.#host.edges.working[0] && this.#listener.denied(error),
       ),
       connection: this.#connect(edge),
       prekeys: undefined,

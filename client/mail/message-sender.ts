@@ -76,11 +76,11 @@ export class MessageSender {
   }
 
   /** Rejects the messages that wait for a mailbox, because the edge refuses the user. */
-  denied(reason: string): void {
+  denied(error: WaypostError): void {
     for (const [id, { isOnLink }] of this.#sending) {
       if (isOnLink) continue
       this.#cancel(id)
-      this.#fail(id, new WaypostError('not-allowed', reason))
+      this.#fail(id, error)
     }
   }
 

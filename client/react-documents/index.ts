@@ -1,5 +1,6 @@
 // `useDocument` of `waypost/react`. It has a folder of its own, so the other hooks work without documents.
 
+import { loadFailed } from '../core/edge/load-failure.ts'
 import type { DocumentOptions, SharedDocument } from '../documents/index.ts'
 import type { Waypost } from '../index.ts'
 import { type Kind, useShared } from '../react/index.ts'
@@ -7,7 +8,7 @@ import { type Kind, useShared } from '../react/index.ts'
 const DOCUMENTS: Kind<SharedDocument, DocumentOptions> = {
   async open(waypost, name, options) {
     // A page loads Yjs only when it opens a document.
-    const { openDocument } = await import('../documents/index.ts')
+    const { openDocument } = await import('../documents/index.ts').catch(loadFailed)
     return openDocument(waypost, name, options)
   },
   watch: (document, changed) => document.on('status', () => changed()),
@@ -15,7 +16,8 @@ const DOCUMENTS: Kind<SharedDocument, DocumentOptions> = {
 
 /**
  * Opens a document while the component is mounted. Returns undefined while opening. All components that name the same document share it.
- * The component renders again when the status changes, not at each edit. If opening fails, the nearest error boundary gets the error.
+ * The component renders again when the status changes, not at each edit. Temporary failures to open it are retried, and only a
+ * permanent one reaches the nearest error boundary.
  */
 export function useDocument(
   waypost: Waypost | Promise<Waypost>,

@@ -12,8 +12,15 @@ const ROOMS: Kind<Room, JoinOptions<Fields>> = {
 }
 
 /**
- * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. If the
- * room cannot be joined, or is closed by the edge, the nearest error boundary gets the error. A new `password` joins again.
+ * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. A new
+ * `password` joins again.
+ *
+ * While the edge or your token endpoint is down, the hook keeps trying and returns undefined. Only a permanent failure, such as
+ * `not-allowed` or `wrong-password`, reaches the nearest error boundary.
+ *
+ * @example
+ * const room = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
+ * if (room === undefined) return <p>Joining …</p>
  */
 export function useRoom<Presence extends object = Fields>(
   waypost: Waypost | Promise<Waypost>,

@@ -1,6 +1,9 @@
-// Shares a room or a document between the components that name it, and closes it after the last of them.
+// Shares a room or a document between the components that name it, and closes it after the last of them. While it
+// is wanted, temporary failures to open it are retried.
 
 import { useEffect, useRef, useState } from 'react'
+import { WaypostError } from '../../protocol/core/errors.ts'
+import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { Closable } from '../core/api/types.ts'
 import type { Waypost } from '../index.ts'
 
@@ -8,11 +11,12 @@ type Client = Waypost | Promise<Waypost>
 
 interface Options {
   readonly password?: string | undefined
+  readonly signal?: AbortSignal | undefined
 }
 
 /** How to open and watch one kind of resource, such as rooms. */
 export interface Kind<Resource extends Closable, OpenOptions extends Options> {
-  open(waypost: Waypost, name: string, options: OpenOptions | undefined): Promise<Resource>
+  open(waypost: Waypost, name: string, options: OpenOptions): Promise<Resource>
   /** Calls `changed` when components must render again. Returns a function that unsubscribes. */
   watch(resource: Resource, changed: (error?: unknown) => void): () => void
 }
@@ -25,6 +29,8 @@ interface Key {
 
 interface Entry extends Key {
   readonly opened: Promise<Closable>
+  /** Aborted when the last component is gone. */
+  readonly wanted: AbortController
   users: number
   /** Set when the last component is gone. */
   closed?: Promise<void>
@@ -36,7 +42,7 @@ interface Shown<Resource> extends Key {
   readonly error?: unknown
 }
 
-/** Returns undefined while opening, and throws failures. Only a new client, name or password opens again. */
+/** Returns undefined while opening, and throws permanent failures. Only a new client, name or password opens again. */
 export function useShared<Resource extends Closable, OpenOptions extends Options>(
   kind: Kind<Resource, OpenOptions>,
   waypost: Client,
@@ -52,7 +58,10 @@ export function useShared<Resource extends Closable, OpenOptions extends Options
   useEffect(() => {
     const key = { kind, name, password }
     const openOptions = latest.current
-    const { opened, release } = acquire(waypost, key, (client) => kind.open(client, name, openOptions))
+    const { opened, release } = acquire(waypost, key, (client, unwanted) => {
+      const signal = AbortSignal.any(openOptions?.signal ? [unwanted, openOptions.signal] : [unwanted])
+      return keepTrying(() => kind.open(client, name, { ...openOptions, signal } as OpenOptions), signal)
+    })
     let isMounted = true
     let unsubscribe = () => {}
     opened.then(
@@ -82,14 +91,16 @@ const entriesByClient = new WeakMap<Client, Set<Entry>>()
 function acquire<Resource extends Closable>(
   waypost: Client,
   key: Key,
-  open: (client: Waypost) => Promise<Resource>,
+  open: (client: Waypost, unwanted: AbortSignal) => Promise<Resource>,
 ): { readonly opened: Promise<Resource>; release(): void } {
   const entries = entriesByClient.get(waypost) ?? new Set<Entry>()
   entriesByClient.set(waypost, entries)
   const named = [...entries].filter(({ kind, name }) => kind === key.kind && name === key.name)
+  const wanted = new AbortController()
   const entry: Entry = named.find(({ password, users }) => password === key.password && users > 0) ?? {
     ...key,
-    opened: Promise.all([waypost, whenClosed(named)]).then(([client]) => open(client)),
+    opened: Promise.all([waypost, whenClosed(named)]).then(([client]) => open(client, wanted.signal)),
+    wanted,
     users: 0,
   }
   entries.add(entry)
@@ -99,12 +110,33 @@ function acquire<Resource extends Closable>(
   const release = () =>
     setTimeout(() => {
       if (--entry.users > 0) return
+      entry.wanted.abort()
       entry.closed = entry.opened
         .then((resource) => resource.close())
-        .catch(() => {})
+        .catch(() => {}) // It never opened, and no component is left to show the error.
         .finally(() => entries.delete(entry))
     })
   return { opened: entry.opened as Promise<Resource>, release }
+}
+
+/** Failures after which the same call may succeed. */
+const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited']
+
+/** Repeats `open` with backoff until it succeeds or fails for good. `open` rejects once the signal has aborted. */
+async function keepTrying<Resource>(open: () => Promise<Resource>, signal: AbortSignal): Promise<Resource> {
+  for (let capMs = RECONNECT_BASE_MS; ; capMs = Math.min(RECONNECT_MAX_MS, 2 * capMs)) {
+    try {
+      return await open()
+    } catch (error) {
+      if (signal.aborted || !(error instanceof WaypostError && TEMPORARY.includes(error.code))) throw error
+      const { promise, resolve } = Promise.withResolvers()
+      const timer = setTimeout(resolve, Math.max(error.retryAfterMs ?? 0, capMs * Math.random()))
+      signal.addEventListener('abort', resolve)
+      await promise
+      clearTimeout(timer)
+      signal.removeEventListener('abort', resolve)
+    }
+  }
 }
 
 /** A component that changes the password releases its old entry in a timer. The new one waits for that. */

@@ -7,11 +7,8 @@ const [status, lines, form, clap, applause] = ['#status', '#stage', 'form', '#cl
 )
 const user = new URLSearchParams(location.search).get('user')
 
-async function token() {
-  const response = await fetch(`/api/token${location.search}`)
-  if (!response.ok) throw new Error(`status ${response.status}`)
-  return response.text()
-}
+// The client tries again if this request fails. Status 401 or 403 refuses the user for good.
+const token = () => fetch(`/api/token${location.search}`)
 
 const waypost = await connect('/edge', { token })
 const [stage, claps] = await Promise.all([openTopic(waypost, 'stage'), openTopic(waypost, 'applause')])

@@ -3,12 +3,8 @@ import { connect } from 'waypost'
 
 const status = document.querySelector('#status')
 
-async function token() {
-  const response = await fetch(`/api/token${location.search}`)
-  // The client tries again after an error. An invalid token would close the room.
-  if (!response.ok) throw new Error(`status ${response.status}`)
-  return response.text()
-}
+// The client tries again if this request fails. Status 401 or 403 refuses the user for good.
+const token = () => fetch(`/api/token${location.search}`)
 
 const waypost = await connect('/edge', { token })
 
@@ -23,5 +19,5 @@ try {
   room.on('leave', show)
   show()
 } catch (error) {
-  status.textContent = `Refused: ${error.message}`
+  status.textContent = `${error.code === 'not-allowed' ? 'Refused' : 'Could not join'}: ${error.message}`
 }

@@ -7,7 +7,7 @@ export const HINTS = {
   timeout: 'Try again, or allow more time with `timeoutMs`.',
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
-  'edge-unreachable': 'Is the edge running? Start one with `npx waypost dev`.',
+  'edge-unreachable': 'Check the network connection and the address of the edge.',
   'not-allowed': 'Ask the operator of the edge for access.',
   'wrong-password': 'Join with its `password`.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',

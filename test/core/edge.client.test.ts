@@ -169,10 +169,10 @@ describe('pass request over HTTP', () => {
     expect(server.asked).toEqual({ challenges: 1, passes: 3 })
   })
 
-  it('pass request: rejects if the edge refuses all its own challenges', async () => {
+  it('pass request: fails temporarily if the edge refuses all its own challenges', async () => {
     const server = await falseEdge()
     server.refusals = ['expired', 'spent', 'forged'].map((code) => ({ status: 409, code }))
-    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'not-allowed' })
+    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
     expect(server.asked).toEqual({ challenges: 2, passes: 3 })
   })
 

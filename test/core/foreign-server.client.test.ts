@@ -105,14 +105,18 @@ describe('join', () => {
   })
 
   it.each([
-    ['nobody answers', async () => 'http://127.0.0.1:9'],
-    ['the edge fails all the time', () => answers(503, '')],
-    ['the answer never ends', () => serves((_, response) => response.writeHead(200).write('{'))],
-  ])('join: rejects with edge-unreachable when %s', async (_, start) => {
+    ['nobody answers', async () => 'http://127.0.0.1:9', 'no answer from'],
+    ['the edge fails all the time', () => answers(503, ''), 'answers with status 503'],
+    [
+      'the answer never ends',
+      () => serves((_, response) => response.writeHead(200).write('{')),
+      'could not connect to',
+    ],
+  ])('join: rejects with edge-unreachable and names the cause when %s', async (_, start, cause) => {
     const url = await start()
-    expect(await joinErrorAt(url, { timeoutMs: 400 })).toMatchObject({
+    expect(await joinErrorAt(url, { timeoutMs: 1_500 })).toMatchObject({
       code: 'edge-unreachable',
-      message: expect.stringContaining(`no answer from ${url}/. Is the edge running?`),
+      message: expect.stringContaining(cause),
     })
   })
 

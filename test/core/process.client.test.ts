@@ -84,9 +84,9 @@ describe('process', () => {
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
   }, 20_000)
 
-  // In Node, a WebSocket waits for the close frame of the edge as long as TCP does. So with a
-  // silent edge, a program must call process.exit().
-  it('client: closes at once, even if the edge does not answer', async () => {
+  it('process: closes its client at once and ends, even if the edge does not answer', {
+    tags: ['slow'],
+  }, async () => {
     const proxy = await FlakyProxy.before(edge.port)
     proxies.push(proxy)
     const { lines, ended } = program(
@@ -96,14 +96,13 @@ describe('process', () => {
       await new Promise((resolve) => setTimeout(resolve, 500))
       const beganMs = performance.now()
       await waypost.close()
-      say(performance.now() - beganMs < 100 ? 'closed at once' : 'closed late')
-      process.exit()`,
+      say(performance.now() - beganMs < 100 ? 'closed at once' : 'closed late')`,
       proxy.url,
     )
     await expect.poll(() => lines.includes('joined'), { timeout: 10_000 }).toBe(true)
     proxy.goSilent()
     expect([await ended, lines]).toEqual([0, ['joined', 'closed at once']])
-  }, 20_000)
+  })
 
   it('process: gets errors of its listeners as uncaught exceptions, and can continue', async () => {
     const { lines, ended } = program(

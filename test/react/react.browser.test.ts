@@ -1,9 +1,10 @@
 // The hooks of `waypost/react` in Chromium, in StrictMode.
 
 import type { Page } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
@@ -91,11 +92,21 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('components: give the error to the error boundary if the room cannot be joined', {
+  it('components: keep trying while the edge is down, and join when it is back', {
     tags: ['slow'],
   }, async () => {
-    const page = await open('Ada', newRoom(), 'http://127.0.0.1:9')
+    const proxy = await FlakyProxy.before(edge.port)
+    onTestFinished(() => proxy.close())
+    proxy.goSilent()
+    const page = await browser.page()
+    let sockets = 0
+    page.on('websocket', () => sockets++)
+    await page.addScriptTag({ content: script })
+    await page.evaluate((options) => app.mount(options), { edge: proxy.url, room: newRoom(), name: 'Ada' })
+    // The first join times out before its socket does, so the second socket belongs to a second join.
+    await expect.poll(() => sockets).toBeGreaterThan(1)
     await shows(page, 'joining', 'Joining')
-    await shows(page, 'error', 'edge-unreachable')
+    proxy.speak()
+    await shows(page, 'me', 'Ada 0')
   })
 })

@@ -65,7 +65,7 @@ export class PageClient {
   async joins(
     edge: string | readonly string[],
     room: string,
-    options: ConnectOptions = {},
+    options: Omit<ConnectOptions, 'token'> = {},
     presence: { [key: string]: Plain } = {},
   ): Promise<this> {
     this.id = await this.page.evaluate(

@@ -39,9 +39,16 @@ export interface ConnectOptions extends Limits {
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
   /**
    * Returns a token from your server, for a closed edge. The client calls it for each new socket, and when a token has expired. `room` is
-   * undefined for mail, the DHT and TURN credentials.
+   * undefined for mail, documents, the DHT and TURN credentials.
+   *
+   * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
+   * again with backoff. To refuse the user for good, return a response with status 401 or 403, or throw a `WaypostError` with the code
+   * `not-allowed`.
+   *
+   * @example
+   * const waypost = await connect('/edge', { token: () => fetch('/api/token') })
    */
-  token?(room?: string): string | Promise<string>
+  token?(room?: string): string | Response | Promise<string | Response>
   /** Never connect directly, so that peers do not learn this device's address. Default: false. */
   readonly relayOnly?: boolean
   /** Use these STUN and TURN servers instead of the edge's. */

@@ -3,8 +3,9 @@
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { SOCKET_PROBE_MS } from '../../../protocol/core/tunnel/limits.ts'
 import type { Edge } from './edge.ts'
+import { openWebSocket } from './web-socket.ts'
 
-/** Sets `refusal` or `tunnel` of the edge. `isSilent`: the edge did not say why the socket failed. */
+/** Notes a refusal of the edge, or sets its `tunnel`. `isSilent`: the edge did not say why the socket failed. */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
   if (!wasAccepted && !edge.isKnown) await edge.ask().catch((problem: unknown) => noteRefusal(edge, problem))
   // A lost tunnel may mean another network, in which WebSockets work.
@@ -19,13 +20,13 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
 }
 
 function noteRefusal(edge: Edge, problem: unknown): void {
-  if (problem instanceof WaypostError && problem.code !== 'edge-unreachable') edge.refusal = problem
+  if (problem instanceof WaypostError && problem.code !== 'edge-unreachable') edge.refuse(problem)
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
   return edge.askAgain(AbortSignal.timeout(SOCKET_PROBE_MS)).then(
     () => true,
-    () => false,
+    () => false, // `edge.problem` has the cause.
   )
 }
 
@@ -35,14 +36,17 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
   url.protocol = url.protocol.replace('http', 'ws')
   const { promise, resolve } = Promise.withResolvers<boolean>()
   const timer = setTimeout(resolve, SOCKET_PROBE_MS, false)
+  const stop = () => resolve(false)
+  edge.client.closed?.addEventListener('abort', stop)
   try {
-    const socket = new WebSocket(url)
+    const socket = openWebSocket(url)
     socket.onmessage = () => resolve(true)
-    socket.onclose = () => resolve(false)
+    socket.onclose = stop
     return await promise.finally(() => socket.close())
   } catch {
     return false // The page's content policy forbids WebSockets.
   } finally {
     clearTimeout(timer)
+    edge.client.closed?.removeEventListener('abort', stop)
   }
 }

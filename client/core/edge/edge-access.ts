@@ -33,6 +33,8 @@ export interface EdgeDirectory {
   onMoved(handler: () => void): void
   /** Opens sockets to a path of the edge in use. The edge admits them as it admits members of this room. */
   keepRoomSocket(path: string, room: string, give: (input: EdgeSocketInput) => void): EdgeSocket
+  /** Called when the application opens something anew: the user may have signed in since `token()` refused. */
+  forgetRefusal(): void
   /** Returns the subprotocols for such a socket. */
   joinOffer(pass: string): string[]
   /** Addresses at which other peers can meet this client. */
@@ -63,7 +65,7 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     return access
   }
   const isSecure = () => edges.current.url.protocol === 'https:'
-  const info = () => edges.current.ask().catch(() => undefined)
+  const info = () => edges.current.ask().catch(() => undefined) // Callers have defaults, and the next one asks again.
   return {
     get named() {
       return edges.named.map(accessTo)
@@ -73,6 +75,7 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     },
     onMoved,
     keepRoomSocket: (path, room, give) => new EdgeSocket({ edges, path, room, give }),
+    forgetRefusal: () => edges.client.tokens?.forgetRefusal(),
     joinOffer: (pass) => {
       const { bytes: peer, sessionSecret: session } = edges.client.identity
       const [hello, metadata] = [new Uint8Array(), new Uint8Array()]

@@ -20,7 +20,7 @@ import type { Storage } from '../identity/storage.ts'
 export interface EdgeAddress {
   readonly url: URL
   readonly network: string
-  readonly client?: { readonly identity: { readonly connectionId: string } }
+  readonly client?: { readonly identity: { readonly connectionId: string }; readonly closed?: AbortSignal }
   /** Returns the address of a path, with the network. */
   address(path: string): URL
 }
@@ -45,6 +45,17 @@ export interface EdgeInfo {
 
 const ANSWER_TIMEOUT_MS = 10_000
 
+/** Returns a signal that also aborts when the client closes, so that no request keeps a process alive. */
+export function untilClosed(
+  { client }: EdgeAddress,
+  ...signals: (AbortSignal | null | undefined)[]
+): AbortSignal {
+  return AbortSignal.any([client?.closed, ...signals].filter((signal) => !!signal))
+}
+
+/** True for the statuses after which the same request may succeed. */
+export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
+
 /**
  * Rejects with `edge-unreachable`, or with `not-allowed` or `version-mismatch` if a retry would not help. The names of other edges are stored, in
  * case this one fails.
@@ -61,18 +72,23 @@ export async function askEdge(
   let response: Response
   let text: string
   try {
-    response = await fetch(address, { signal, headers: { Accept: 'application/json' } })
+    response = await fetch(address, {
+      signal: untilClosed(edge, signal),
+      headers: { Accept: 'application/json' },
+    })
     text = await response.text()
   } catch (cause) {
     throw new WaypostError('edge-unreachable', `no answer from ${url.origin}`, { cause })
   }
-  if (response.status >= 500 || response.status === 429)
-    throw new WaypostError('edge-unreachable', `${url.origin} answers with status ${response.status}`)
+  if (isTemporaryStatus(response.status))
+    throw new WaypostError('edge-unreachable', `${url.origin} answers with status ${response.status}`, {
+      hint: 'Try again later.',
+    })
   const info = parseInfo(parseJson(text), response, url)
   if (info.others.length > 0)
     await storage
       .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
-      .catch(() => {})
+      .catch(() => {}) // The list is only a cache: the next answer brings it again.
   return info
 }
 
@@ -81,6 +97,7 @@ export async function readOtherEdges(
   url: URL,
   { network, storage }: { readonly network: string; readonly storage: Storage },
 ): Promise<readonly string[]> {
+  // A cache that cannot be read is an empty one.
   const bytes = await storage.get(othersKey(url, network)).catch(() => undefined)
   return othersIn(parseJson(new TextDecoder().decode(bytes)), url)
 }
@@ -153,6 +170,6 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
-    return undefined
+    return undefined // The caller treats it as any other unexpected content.
   }
 }

@@ -6,10 +6,11 @@ import type {
   SocketEffect,
   SocketInput,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { RENEW_LEASE } from '../../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_CODE_BASE, nameOf, REFUSAL, RENEW_LEASE } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
+import { openWebSocket } from './web-socket.ts'
 
 export type EdgeSocketInput =
   | SocketInput
@@ -36,18 +37,33 @@ const ABNORMAL = 1006
 export class EdgeSocket {
   /** Where the newest socket is, or will be. */
   edge: Edge
-  /** The reason why the last request for a pass failed, or why the edge refused the user. */
-  cause: unknown
   readonly #options: EdgeSocketOptions
+  /** Why the last attempt got no pass or no token. */
+  #admissionError: unknown
+  /** Why the edge closed the last socket, if it said so. */
+  #closeError: unknown
   #asking = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
   /** True until the newest socket has a message or a close code, and after the machine has given it up. */
   #isSilent = false
   #isAccepted = false
+  #isAdmitting = false
 
   constructor(options: EdgeSocketOptions) {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
+  }
+
+  /** The best explanation of why there is no socket. */
+  get cause(): unknown {
+    const { edge } = this
+    const tokenProblem = this.#isAdmitting ? edge.client.tokens?.problem(this.#options.room) : undefined
+    return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
+  }
+
+  /** For an owner that learns the reason from a frame, before the socket closes. */
+  set cause(error: unknown) {
+    this.#closeError = error
   }
 
   /** `offered` are the subprotocols, which hold the hello and the pass. */
@@ -56,16 +72,17 @@ export class EdgeSocket {
     const url = this.edge.address(path)
     url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
     const closed = ({ code, reason }: { code: number; reason: string }) => {
-      const [, denial] = reason.split('not-allowed ')
-      if (denial !== undefined) this.cause = new WaypostError('not-allowed', denial)
+      if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
+        this.#closeError = closeError(this.edge, code, reason)
       this.#isSilent &&= code === ABNORMAL
       give({ kind: 'socketClosed', socket, code, reason })
     }
     this.#isSilent = true
     try {
-      this.#socket = this.edge.tunnel?.(url, offered) ?? new WebSocket(url, offered)
-    } catch {
+      this.#socket = this.edge.tunnel?.(url, offered) ?? openWebSocket(url, offered)
+    } catch (cause) {
       // The page's own rules forbid it, such as its content policy. The machine sees an edge that does not answer.
+      this.#admissionError = new WaypostError('edge-unreachable', `no WebSocket opens: ${cause}`, { cause })
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
     }
@@ -78,7 +95,7 @@ export class EdgeSocket {
       if (data.startsWith(RENEW_LEASE))
         import('./edge-fetch.ts')
           .then((code) => code.renewLease(this.edge, this.#options, data))
-          .catch(() => {})
+          .catch(() => {}) // The edge asks again and then closes the socket. The next attempt reports the cause.
     }
     this.#socket.onclose = closed
   }
@@ -102,6 +119,7 @@ export class EdgeSocket {
   changed(isAccepted: boolean): void {
     const lost = this.#isAccepted ? 'lost' : 'refused'
     this.#setAccepted(isAccepted)
+    if (isAccepted) this.#closeError = this.edge.problem = undefined
     this.#options.edges.heard(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
   }
 
@@ -130,18 +148,23 @@ export class EdgeSocket {
     const { signal } = this.#asking
     this.edge = edge
     this.#isSilent = false
+    this.#isAdmitting = true
     try {
       await edge.diagnosis
       const pass = (await Promise.all([edge.pass({ room, signal }), edge.client.tokens?.fresh(room)])).join(
         '',
       )
-      this.cause = undefined
-      if (!signal.aborted) give({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
+      if (signal.aborted) return
+      this.#admissionError = undefined
+      this.#isAdmitting = false
+      give({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
       if (signal.aborted) return
-      this.cause = error
-      // Another edge may do what this one refuses.
-      const isFinal = error instanceof WaypostError && error.code !== 'edge-unreachable' && !edges.status
+      this.#admissionError = error
+      // Failures of the network have the code `edge-unreachable`. Other exceptions, such as those of WebCrypto, would only repeat.
+      const isTemporary = error instanceof WaypostError && error.code === 'edge-unreachable'
+      // Another edge may do what this one refuses, but it cannot help if the application refuses the user.
+      const isFinal = !isTemporary && (!edges.status || error === edge.client.tokens?.problem(room))
       give({ kind: 'noPass', forGood: isFinal })
     }
   }
@@ -156,4 +179,15 @@ export class EdgeSocket {
     this.#socket = undefined
     this.#isSilent = true
   }
+}
+
+function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
+  const [, denial] = reason.split('not-allowed ')
+  if (denial !== undefined) return new WaypostError('not-allowed', denial)
+  const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+  const hint = 'Try again later.'
+  return (
+    refusal &&
+    new WaypostError('edge-unreachable', `${url.origin} closed the connection: ${refusal}`, { hint })
+  )
 }

@@ -10,6 +10,7 @@ import {
 } from '../../../protocol/core/crypto/admission/pass-request.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { WaypostError } from '../../../protocol/core/errors.ts'
+import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -17,6 +18,7 @@ import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
 import type { Storage } from '../identity/storage.ts'
 import { nowMs } from '../machine-runner.ts'
 import type { EdgeInfo } from './edge-info.ts'
+import { loadFailed } from './load-failure.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -29,6 +31,8 @@ export interface EdgeClient {
   readonly storage: Storage
   readonly tokens?: Tokens | undefined
   readonly passes?: KeptPasses | undefined
+  /** Aborts when the client has closed. It ends all requests to edges. */
+  readonly closed?: AbortSignal
   /** True if the identity is kept on this device, and with it what the edge says of other edges. */
   readonly isKept?: boolean
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge continues it. */
@@ -44,6 +48,9 @@ export interface PassOptions {
 /** A pass is not used this long before it expires, so that it does not expire during a slow join. */
 const MARGIN_MS = 300_000
 
+/** A refusal ends all sockets that reconnect within this time. After it, a new call of the application asks the edge again. */
+const REFUSAL_MS = 2 * RECONNECT_MAX_MS
+
 export class Edge {
   /** Ends in a slash. */
   readonly url: URL
@@ -51,8 +58,8 @@ export class Edge {
   info: EdgeInfo | undefined
   /** When to ask a room for the next pass, in monotonic time. The pass itself expires by the date, which also counts sleep. */
   renewAtMs = Number.POSITIVE_INFINITY
-  /** Set if what answers here is no edge for this client. Then there is no use in trying again. */
-  refusal: WaypostError | undefined
+  /** Why the last request for `info` failed, until the edge answers or accepts a socket. A failed WebSocket does not tell why. */
+  problem: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
   /** True while the edge asks its clients to leave. */
@@ -60,6 +67,7 @@ export class Edge {
   /** Resolves when the client knows why the last socket failed. The next socket waits for it. */
   diagnosis: Promise<unknown> | undefined
   readonly client: EdgeClient
+  #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined
   /** Resolves when we have the pass that an earlier run of this identity left. */
   #restored: Promise<void> | undefined
@@ -93,10 +101,10 @@ export class Edge {
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
     await this.#restored
-    if (this.refusal !== undefined) throw this.refusal
+    if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) throw this.#refusal.error
     if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
     if (room !== undefined) return toBase64url(await this.signRequest({ room, signal }))
-    return (await import('./pass-request.ts')).sharedPass(this, signal)
+    return (await import('./pass-request.ts').catch(loadFailed)).sharedPass(this, signal)
   }
 
   /** Returns a request for a pass. It answers the challenge that the edge gave last, or one of its own. */
@@ -108,7 +116,7 @@ export class Edge {
     const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
     let answer: ChallengeAnswer | undefined
     if (challenge !== '') {
-      const { answerChallenge } = await import('./proof-of-work.ts')
+      const { answerChallenge } = await import('./proof-of-work.ts').catch(loadFailed)
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
     answer ??= {
@@ -142,7 +150,7 @@ export class Edge {
   ask(): Promise<EdgeInfo> {
     this.#asked ??= this.askAgain()
     this.#asked.catch(() => {
-      this.#asked = undefined
+      this.#asked = undefined // The caller gets the error, and the next one asks again.
     })
     return this.#asked
   }
@@ -153,9 +161,20 @@ export class Edge {
   }
 
   async askAgain(signal?: AbortSignal): Promise<EdgeInfo> {
-    const { askEdge } = await import('./edge-info.ts')
-    this.info = await askEdge(this, this.client.storage, signal)
-    return this.info
+    const { askEdge } = await import('./edge-info.ts').catch(loadFailed)
+    try {
+      this.info = await askEdge(this, this.client.storage, signal)
+      this.problem = undefined
+      return this.info
+    } catch (error) {
+      this.problem = error as WaypostError
+      throw error
+    }
+  }
+
+  /** What answers here is no edge for this client, so there is no use in opening sockets. */
+  refuse(error: WaypostError): void {
+    this.#refusal = { error, untilMs: nowMs() + REFUSAL_MS }
   }
 
   #hold(held: HeldPass): void {

@@ -26,13 +26,13 @@ export class Edges {
   onlineChanged = () => {}
   #openSockets = 0
   #loading: Promise<Failover | undefined> | undefined
-  #isClosed = false
+  readonly #closing = new AbortController()
 
   constructor(urls: readonly URL[], client: EdgeClient) {
     if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length)
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
-    this.client = client
-    this.named = urls.map((url) => new Edge(url, client))
+    this.client = { ...client, closed: this.#closing.signal }
+    this.named = urls.map((url) => new Edge(url, this.client))
     this.current = this.named[0] as Edge
     if (urls.length > 1) void this.#load()
   }
@@ -40,6 +40,11 @@ export class Edges {
   /** Undefined while the client knows one edge only. */
   get status(): readonly EdgeStatus[] | undefined {
     return this.failover?.status ?? this.statusBeforeFailover
+  }
+
+  /** Why requests without a room fail at the moment, if that is known. For the error of a call that timed out. */
+  get problem(): Error | undefined {
+    return this.client.tokens?.problem() ?? this.current.problem
   }
 
   /** True while a socket to an edge is open. */
@@ -63,13 +68,13 @@ export class Edges {
     else
       edge.diagnosis ??= import('./diagnosis.ts')
         .then((code) => code.diagnose(edge, news === 'lost', isSilent))
-        .catch(() => {}) // The page is offline, and cannot load it.
+        .catch(() => {}) // The page is offline and cannot load the code. The next failure imports it again.
         .then(() => {
           edge.diagnosis = undefined
         })
     if (this.failover !== undefined) return this.failover.heard(edge, news, isSilent)
     if (news === 'accepted') {
-      if (this.client.isKept) edge.ask().catch(() => {})
+      if (this.client.isKept) edge.ask().catch(() => {}) // Whoever needs the answer asks again.
       return
     }
     void this.#load().then((failover) => {
@@ -79,7 +84,8 @@ export class Edges {
   }
 
   close(): void {
-    this.#isClosed = true
+    this.#closing.abort()
+    this.client.tokens?.close()
     this.failover?.close()
   }
 
@@ -87,10 +93,10 @@ export class Edges {
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))
-      .catch(() => undefined) // The page is offline, and cannot load it.
+      .catch(() => undefined) // The page is offline and cannot load the code. The next failure imports it again.
       .then((failover) => {
         this.#loading = undefined
-        if (this.#isClosed) failover?.close()
+        if (this.#closing.signal.aborted) failover?.close()
         else this.failover = failover
         return failover
       })

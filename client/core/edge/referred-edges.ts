@@ -26,6 +26,7 @@ export async function readReferredEdges(
   isSecure: boolean,
   nowMs: number,
 ): Promise<readonly ReferredEdge[]> {
+  // A cache that cannot be read is an empty one.
   const bytes = await store.get(storageKey(network)).catch(() => undefined)
   const kept = bytes === undefined ? undefined : listIn(bytes)
   return (kept ?? []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((one) => {
@@ -37,7 +38,7 @@ export async function readReferredEdges(
   })
 }
 
-/** Does nothing if the device cannot store them. */
+/** Does nothing if the device cannot store them: they are a cache, and peers name them again. */
 export async function storeReferredEdges(
   store: Pick<Storage, 'commit'>,
   network: string,
@@ -70,7 +71,7 @@ function listIn(bytes: Uint8Array): readonly unknown[] | undefined {
     const list: unknown = JSON.parse(new TextDecoder().decode(bytes))
     return Array.isArray(list) ? list : undefined
   } catch {
-    return undefined
+    return undefined // The next list that peers name replaces a damaged one.
   }
 }
 

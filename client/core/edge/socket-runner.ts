@@ -66,6 +66,11 @@ export class SocketRunner {
     return this.#connection.socket !== undefined
   }
 
+  /** The best explanation of why there is no socket. */
+  get cause(): unknown {
+    return this.#sockets.cause
+  }
+
   give(input: Input): void {
     this.#runner.give(input)
   }

@@ -1,20 +1,32 @@
-// Gets tokens from the application, and keeps the last one for each room.
+// Gets tokens from the application's `token()`, and keeps the last one for each room.
+//
+// A failure is temporary unless the application says otherwise: it rejects with `edge-unreachable`, and callers retry with their own
+// backoff. A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and ends the socket that asked.
+//
+// Mail, documents, TURN and the hidden rooms of features all share the token without a room, and some of them retry by themselves. So a
+// refusal of that token is remembered, and the application's server is asked again only when there is a reason to.
 
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { isReservedName } from '../../../protocol/core/names.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { ConnectOptions } from '../api/types.ts'
 
-type TokenSource = (room?: string) => string | Promise<string>
+type TokenSource = NonNullable<ConnectOptions['token']>
 
 /** A `token()` that hangs must not stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
 
-/** Both methods resolve to the text that follows a pass: a dot, and the token in base64url. */
+/** `cached` and `fresh` resolve to the text that follows a pass: a dot, and the token in base64url. */
 export class Tokens {
   readonly #source: TokenSource
   readonly #last = new Map<string | undefined, string>()
+  /** Callers that need the same token at the same time share one call of `token()`. */
+  readonly #calls = new Map<string | undefined, Promise<string>>()
+  /** Why the last call failed, until a call succeeds. */
+  readonly #failures = new Map<string | undefined, WaypostError>()
+  readonly #closing = new AbortController()
 
   constructor(source: TokenSource) {
     if (typeof source !== 'function')
@@ -26,28 +38,79 @@ export class Tokens {
     return this.#last.get(applicationRoom(room)) ?? this.fresh(room)
   }
 
-  /** The first failure for a room ends `join()`. After other failures the client tries again: the server may be down briefly. */
   async fresh(name?: string): Promise<string> {
     const room = applicationRoom(name)
+    this.#closing.signal.throwIfAborted()
+    const failure = this.#failures.get(room)
+    if (room === undefined && failure?.code === 'not-allowed') throw failure
+    const call = this.#calls.get(room) ?? this.#call(room).finally(() => this.#calls.delete(room))
+    this.#calls.set(room, call)
+    return call
+  }
+
+  /** Returns why there is no new token for this room at the moment, for the error of a call that timed out. */
+  problem(name?: string): WaypostError | undefined {
+    const room = applicationRoom(name)
+    return this.#failures.get(room) ?? (this.#calls.has(room) ? failed('it has not answered') : undefined)
+  }
+
+  /** The user may have signed in since the token without a room was refused. */
+  forgetRefusal(): void {
+    if (this.#failures.get(undefined)?.code === 'not-allowed') this.#failures.delete(undefined)
+  }
+
+  /** Stops waiting for `token()`, so that no timer keeps a process alive. */
+  close(): void {
+    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
+  }
+
+  async #call(room: string | undefined): Promise<string> {
+    const { signal } = this.#closing
     const timeout = Promise.withResolvers<never>()
-    const timer = setTimeout(() => timeout.reject(new Error('it took too long')), TOKEN_TIMEOUT_MS)
+    const giveUp = () => timeout.reject(new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`))
+    const timer = setTimeout(giveUp, TOKEN_TIMEOUT_MS)
+    signal.addEventListener('abort', giveUp)
     try {
-      const token = await Promise.race([this.#source(room), timeout.promise])
-      if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX)
-        throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
-      const suffix = `.${toBase64url(utf8(token.trim()))}`
+      const suffix = `.${toBase64url(utf8(await Promise.race([this.#read(room), timeout.promise])))}`
       this.#last.set(room, suffix)
+      this.#failures.delete(room)
       return suffix
     } catch (cause) {
-      const code = room === undefined || this.#last.has(room) ? 'edge-unreachable' : 'not-allowed'
-      throw new WaypostError(code, `token() failed: ${cause}`, {
-        cause,
-        hint: 'Check the server that makes your tokens.',
-      })
+      signal.throwIfAborted()
+      const isRefusal = cause instanceof WaypostError && cause.code === 'not-allowed'
+      const error = isRefusal ? cause : failed((cause as Error | undefined)?.message ?? cause, { cause })
+      this.#failures.set(room, error)
+      if (isRefusal) this.#last.delete(room)
+      throw error
     } finally {
       clearTimeout(timer)
+      signal.removeEventListener('abort', giveUp)
     }
   }
+
+  async #read(room: string | undefined): Promise<string> {
+    const answer = await this.#source(room)
+    const token = answer instanceof Response ? await tokenIn(answer) : answer
+    if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX)
+      throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
+    return token.trim()
+  }
+}
+
+async function tokenIn(response: Response): Promise<string> {
+  const { ok, status } = response
+  if (ok) return response.text()
+  void response.body?.cancel().catch(() => {}) // Frees the connection. The status is the error that counts.
+  if (status !== 401 && status !== 403) throw new Error(`status ${status}`)
+  throw new WaypostError('not-allowed', `token() was refused with status ${status}`, {
+    cause: response,
+    hint: 'Sign in again, or ask for access.',
+  })
+}
+
+function failed(why: unknown, options?: ErrorOptions): WaypostError {
+  const hint = 'Check the server that makes your tokens.'
+  return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }
 
 function applicationRoom(room: string | undefined): string | undefined {

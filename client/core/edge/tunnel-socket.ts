@@ -80,6 +80,7 @@ export class TunnelSocket {
       const body = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
       const paced = sleep(TUNNEL_POST_PERIOD_MS)
       const request = { method: 'POST', headers, body, signal }
+      // A failed request ends the socket below, and its owner reconnects.
       const response = await fetch(this.#edge.address('v1/tunnels/events'), request).catch(() => undefined)
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)
       else if (response?.status === 429) await sleep(await retryAfterMs(response))
@@ -103,6 +104,6 @@ export class TunnelSocket {
 }
 
 async function retryAfterMs(response: Response): Promise<number> {
-  const body = await response.json().catch(() => undefined)
+  const body = await response.json().catch(() => undefined) // Then the default applies.
   return Math.min(Number(body?.error?.retryAfterMs) || RETRY_MS, RETRY_MS)
 }

@@ -124,7 +124,7 @@ export class FeatureRegistry implements ClientFeatures {
         this.media = handler
         return (room) => client.views.get(room)
       },
-      joinRoom: (name) => joinHidden(client, name),
+      joinRoom: (name, timeoutMs) => joinHidden(client, name, timeoutMs),
       get allOpen() {
         return client.loadFeatures()
       },
@@ -192,8 +192,8 @@ export class FeatureRegistry implements ClientFeatures {
   }
 }
 
-function joinHidden(client: WaypostClient, name: string): HiddenRoom {
-  const room = client.rooms.get(name) ?? client.makeRoom(name)
+function joinHidden(client: WaypostClient, name: string, timeoutMs?: number): HiddenRoom {
+  const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
   room.start()
   return room
 }

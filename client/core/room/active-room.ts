@@ -7,6 +7,7 @@ import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
+import { loadFailed } from '../edge/load-failure.ts'
 import type { RoomStatus, Tab } from '../types.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import { RoomConnection, type RoomListener } from './room-connection.ts'
@@ -69,7 +70,7 @@ export class ActiveRoom {
       void this.connection.start(this.isHidden ? undefined : makeHello(this.#owner.parts.suite))
     else
       import('./password-filter.ts')
-        .then((code) => code.joinWithPassword(this, this.#owner))
+        .then((code) => code.joinWithPassword(this, this.#owner), loadFailed)
         .catch((error) => this.fail(error))
   }
 

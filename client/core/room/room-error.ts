@@ -4,11 +4,22 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
 import type { EndReason } from '../../../protocol/core/room-client/types.ts'
 
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
-  // The edge gives no pass, refuses this peer, or is no edge for this client. The cause says which.
-  if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && cause instanceof WaypostError)
-    return cause
+  const known = cause instanceof WaypostError ? cause : undefined
+  const isTemporary = known?.code === 'edge-unreachable'
+  if (reason === 'unreachable' && isTemporary) return known
+  // With several edges, the refusal of one is not final.
   if (reason === 'unreachable')
-    return new WaypostError('edge-unreachable', `no answer from ${edge}`, { cause })
+    return new WaypostError('edge-unreachable', `could not connect to ${edge}`, {
+      cause,
+      ...(cause instanceof Error && { hint: cause.message }),
+    })
+  // The edge gives no pass, refuses this peer, or is no edge for this client. The cause says which.
+  if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && known && !isTemporary) return known
+  if (reason === 'no-pass' && cause instanceof Error)
+    return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {
+      cause,
+      hint: 'This failed on the device, not at the edge.',
+    })
   const { code, message } = ENDS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
@@ -23,6 +34,7 @@ export function wrongPasswordError(room: string): WaypostError {
 /** All others are refusals of the edge, whose names say enough. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
+  forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',

@@ -75,6 +75,7 @@ export type SocketEnd =
   | 'room-full'
   | 'version-mismatch'
   | 'blacklisted'
+  | 'forbidden'
   | 'not-allowed'
   | 'bad-request'
   | 'too-large'
@@ -101,6 +102,7 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'room-full',
   'version-mismatch',
   'blacklisted',
+  'forbidden',
   'not-allowed',
   'bad-request',
   'too-large',
@@ -123,6 +125,7 @@ export class ReconnectingSocket {
   /** When the attempt has failed, or the wait is over. */
   #overAtMs = NEVER
   #keepAliveMs = 0
+  #wasAccepted = false
   #joinedAtMs = 0
   #pingAtMs = 0
   #earlyPingAtMs = NEVER
@@ -202,6 +205,7 @@ export class ReconnectingSocket {
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
     this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
+    this.#wasAccepted = true
     this.#joinedAtMs = nowMs
     // Pings are spread over their period, so that an edge that restarted is not pinged by all at once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
@@ -266,7 +270,8 @@ export class ReconnectingSocket {
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
-      if (++this.#passRefusals > PASS_REFUSALS_MAX) return this.#end('pass-refused')
+      // An edge that accepted us before is changing its secret, which takes a while to reach all of its machines.
+      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) return this.#end('pass-refused')
       // Another pass usually helps, so the first one is tried at once.
       if (this.#passRefusals === 1) return this.#obtainPass()
     }

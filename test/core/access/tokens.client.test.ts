@@ -3,14 +3,16 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } from 'jose'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { hostOf } from '../../../client/core/features/feature-registry.ts'
 import { clientOf } from '../../../client/core/waypost.ts'
+import { WaypostError } from '../../../client/index.ts'
 import { type Access, createToken } from '../../../client/token.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { CLOSED, TOKEN_SECRET, withAccess, withAccessFor } from '../../support/tokens.ts'
+import { reportOf } from '../../support/report.ts'
+import { CLOSED, TOKEN_SECRET, TokenEndpoint, withAccess, withAccessFor } from '../../support/tokens.ts'
 
 const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
 const jwks = { keys: await Promise.all(Object.values(keys).map(({ publicKey }) => exportJWK(publicKey))) }
@@ -62,13 +64,55 @@ it.each([
   ['another audience', signed('ES256', { exp, aud: 'other' }), '`aud`'],
   ['another purpose', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
   ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
-  ['a failing server', () => Promise.reject(new Error('status 500')), 'status 500'],
+  ['a server that refuses', () => new Response('', { status: 403 }), 'status 403'],
 ])('token with %s: join() rejects and says why', async (_, token, reason) => {
   const joining = (await openClient(edge.url, { token })).join('team-7')
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
     message: expect.stringContaining(reason),
   })
+})
+
+it.each([502, 'throws'] as const)(
+  'token endpoint that fails at first (%s): join() tries again',
+  async (status) => {
+    const endpoint = new TokenEndpoint(status)
+    const joining = (await openClient(edge.url, { token: endpoint.token })).join(newRoom())
+    await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
+    endpoint.status = 200
+    expect((await joining).state).toBe('joined')
+  },
+)
+
+it.each([
+  [502, 'token() failed: status 502'],
+  ['throws', 'token() failed: Failed to fetch'],
+  ['hangs', 'token() failed: it has not answered'],
+] as const)(
+  'token endpoint that keeps failing (%s): the timeout of join() names it',
+  async (status, cause) => {
+    const waypost = await openClient(edge.url, { token: new TokenEndpoint(status).token })
+    await expect(waypost.join(newRoom(), { timeoutMs: 300 })).rejects.toMatchObject({
+      code: 'edge-unreachable',
+      message: expect.stringContaining(cause),
+    })
+  },
+)
+
+it('token() that throws not-allowed: is called once, even if the client has several edges', async () => {
+  const refusal = new WaypostError('not-allowed', 'your trial has ended')
+  const token = vi.fn(() => Promise.reject(refusal))
+  const waypost = await openClient([edge.url, 'http://127.0.0.1:9'], { token })
+  await expect.poll(() => reportOf(waypost).edges).toHaveLength(2)
+  await expect(waypost.join('team-7')).rejects.toBe(refusal)
+  expect(token.mock.calls).toEqual([['team-7']])
+})
+
+it('join: names a failure of the cryptography on this device instead of blaming the edge', async () => {
+  const waypost = await openClient(edge.url, withAccess({}))
+  const failure = new DOMException('Non-empty context is not supported', 'NotSupportedError')
+  vi.spyOn(clientOf(waypost).parts.identity.key, 'sign').mockRejectedValue(failure)
+  await expect(waypost.join(newRoom())).rejects.toMatchObject({ code: 'unsupported', cause: failure })
 })
 
 it('createToken: refuses a short secret, a misspelt field and large claims', async () => {

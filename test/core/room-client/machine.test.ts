@@ -69,7 +69,7 @@ describe('join', () => {
     expect(scene.opened.length).toBeGreaterThan(200)
   })
 
-  it.each(['superseded', 'room-full', 'version-mismatch', 'bad-request', 'too-large'] as const)(
+  it.each(['superseded', 'room-full', 'version-mismatch', 'bad-request', 'too-large', 'forbidden'] as const)(
     'join: is not repeated after the refusal %s',
     (code) => {
       const scene = new Scene().starts().closes(CLOSE_CODE_BASE + REFUSAL[code])

@@ -61,21 +61,23 @@ describe('pass', () => {
     expect(scene.machine.state).toBe('joined')
   })
 
-  it('pass: repeated refusals end the client, and a successful join resets their count', () => {
+  it.each([
+    ['end a client that never joined', false, 'ended'],
+    ['do not end a client that the edge accepted before', true, 'connecting'],
+  ])('pass: repeated refusals %s', (_, hasJoined, state) => {
     const scene = new Scene().starts()
     const closes = (code?: number) => {
       scene.closes(code)
       while (scene.machine.state === 'waiting') scene.after(100)
     }
-    for (let round = 0; round < 3; round++) {
-      for (let i = 0; i < PASS_REFUSALS_MAX; i++) closes(codeOf('pass-forged'))
+    if (hasJoined) {
       scene.welcomes()
       closes()
     }
     for (let i = 0; i < PASS_REFUSALS_MAX; i++) closes(codeOf('pass-forged'))
     expect(scene.machine.state).toBe('connecting')
     closes(codeOf('pass-forged'))
-    expect(scene.told.at(-1)).toBe('ended pass-refused')
+    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([state, !hasJoined])
   })
 
   it.each(['pass-foreign', 'pass-malformed', 'blacklisted'] as const)(

@@ -91,7 +91,7 @@ export class SimulatedEdge {
     const lost = () => {
       if (isClosed) return
       socket = undefined
-      listener.lost(false)
+      listener.lost()
       this.#world.after(500 + this.#random.exponential(2_000), attempt)
     }
     const attempt = () => {

@@ -64,9 +64,9 @@ export class HostileDevice extends SimulatedDevice {
   protected override connect(tab: SimulatedTab, listener: SocketListener): KeptSocket {
     return super.connect(tab, {
       connecting: listener.connecting,
-      lost: (isFinal) => {
+      lost: (refusal) => {
         this.#connection?.close()
-        listener.lost(isFinal)
+        listener.lost(refusal)
       },
       received: (frame) => {
         if (frame.kind === 'voteWanted') this.#voteFalsely(tab.replica, frame.number)

@@ -37,21 +37,23 @@ describe('mailbox pass', () => {
     expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
   })
 
-  it('mailbox pass: several refusals in a row end the client, and an open socket resets the count', () => {
+  it.each([
+    ['end a client that never connected', false, 'ended'],
+    ['do not end a client that the edge accepted before', true, 'connecting'],
+  ])('mailbox pass: repeated refusals %s', (_, wasReady, state) => {
     const scene = new Scene().starts()
     const refused = () => {
       scene.closes(codeOf('pass-forged'))
       while (scene.machine.state === 'waiting') scene.after(100)
     }
-    for (let round = 0; round < 3; round++) {
-      for (let i = 0; i < PASS_REFUSALS_MAX; i++) refused()
+    if (wasReady) {
       scene.isReady().closes()
       while (scene.machine.state === 'waiting') scene.after(100)
     }
     for (let i = 0; i < PASS_REFUSALS_MAX; i++) refused()
     expect(scene.machine.state).toBe('connecting')
     refused()
-    expect(scene.told.at(-1)).toBe('ended pass-refused')
+    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([state, !wasReady])
   })
 })
 

@@ -1,0 +1,50 @@
+// Opens WebSockets that can be closed on a dead connection.
+//
+// After `close()`, Node's WebSocket waits for the other side's close frame without a limit, and its TCP socket keeps the process alive
+// (Node 24, 2026). It has no `terminate()`. But undici publishes each request and its socket on diagnostics channels, and it creates the
+// request inside the WebSocket's constructor. So we can find the TCP socket, and destroy it.
+// https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md
+
+interface RequestEvent {
+  readonly request: object
+  readonly socket: { destroy(): void }
+}
+
+type Subscribe = (channel: string, listener: (event: RequestEvent) => void) => void
+
+interface NodeProcess {
+  getBuiltinModule?(name: string): { subscribe: Subscribe; unsubscribe: Subscribe }
+}
+
+/** Time for the last messages and the close frame to leave. */
+const CLOSE_TIMEOUT_MS = 2_000
+
+const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.('diagnostics_channel')
+const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
+const noteSocket = ({ request, socket }: RequestEvent) => void tcpSockets.set(request, socket)
+let isSubscribed = false
+
+export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
+  if (channels === undefined) return new WebSocket(url, subprotocols)
+  if (!isSubscribed) channels.subscribe('undici:client:sendHeaders', noteSocket)
+  isSubscribed = true
+  let upgrade = {}
+  const noteRequest = ({ request }: RequestEvent) => {
+    upgrade = request
+  }
+  channels.subscribe('undici:request:create', noteRequest)
+  try {
+    const socket = new WebSocket(url, subprotocols)
+    const close = socket.close.bind(socket)
+    socket.close = (...args) => {
+      // Closing a socket that is still connecting aborts its request.
+      const tcp = socket.readyState === WebSocket.CONNECTING ? undefined : tcpSockets.get(upgrade)
+      close(...args)
+      const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
+      if (tcp !== undefined) (setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
+    }
+    return socket
+  } finally {
+    channels.unsubscribe('undici:request:create', noteRequest)
+  }
+}

@@ -1,0 +1,76 @@
+// Documents at a closed edge whose token endpoint fails or refuses, and calls that must settle in time.
+
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { clientOf } from '../../client/core/waypost.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED, TokenEndpoint, withAccess } from '../support/tokens.ts'
+import { synced } from './helpers.ts'
+
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: CLOSED })
+})
+afterAll(() => edge.stop())
+
+it('document: syncs when a token endpoint that failed at the start works again', async () => {
+  const endpoint = new TokenEndpoint(502)
+  const document = await openDocument(await openClient(edge.url, { token: endpoint.token }), 'notes')
+  await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
+  expect(document.problem).toBeUndefined()
+  await expect(document.members.invite('read', { timeoutMs: 50 })).rejects.toMatchObject({
+    code: 'timeout',
+    message: expect.stringContaining('token() failed: status 502'),
+  })
+  endpoint.status = 200
+  await synced(document)
+})
+
+it('document: reports a refusal of token() once, and asks again only when it is opened again', async () => {
+  const endpoint = new TokenEndpoint(403)
+  const waypost = await openClient(edge.url, { token: endpoint.token })
+  const document = await openDocument(waypost, 'notes')
+  await expect.poll(() => document.problem).toBe('refused')
+  expect(document.error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('403') })
+  await expect(document.members.invite('read')).rejects.toBe(document.error)
+  expect(await codeOf(hostOf(waypost, 'test').fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
+  expect(endpoint.requests).toBe(1)
+  await document.close()
+  endpoint.status = 200
+  await synced(await openDocument(waypost, 'notes'))
+})
+
+it('document: reports why the edge refuses it, and sets no timer for another attempt', async () => {
+  const timers = vi.spyOn(globalThis, 'setTimeout')
+  onTestFinished(() => timers.mockRestore())
+  const document = await openDocument(await openClient(edge.url, withAccess({ rights: ['mail'] })), 'notes')
+  timers.mockClear()
+  await expect.poll(() => document.problem).toBe('refused')
+  expect(document.error?.message).toContain("right 'join'")
+  expect(timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000)).toEqual([])
+})
+
+it('document: imports the code that it needs again after it failed to load', async () => {
+  const path = '../../client/core/edge/pass-request.ts'
+  vi.doMock(path, () => Promise.reject(new TypeError('Failed to fetch dynamically imported module')))
+  onTestFinished(() => vi.doUnmock(path))
+  const document = await openDocument(await openClient(edge.url, withAccess({})), 'notes')
+  const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)
+  await expect.poll(invite).toContain('a part of the client did not load')
+  vi.doUnmock(path)
+  await synced(document)
+})
+
+it('openDocument and listDocuments: honour timeoutMs and signal while the storage hangs', async () => {
+  const waypost = await openClient(edge.url, withAccess({}))
+  vi.spyOn(clientOf(waypost).parts.storage, 'list').mockReturnValue(new Promise(() => {}))
+  const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [
+    codeOf(openDocument(waypost, 'notes', limits)),
+    codeOf(listDocuments(waypost, limits)),
+  ])
+  expect(await Promise.all(calls)).toEqual(['timeout', 'timeout', 'aborted', 'aborted'])
+})

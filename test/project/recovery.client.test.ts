@@ -1,0 +1,108 @@
+// All features together while the token endpoint fails, and a process that closes them on a dead connection.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { openAgreement } from '../../client/agreement/index.ts'
+import { openTopic } from '../../client/topics/index.ts'
+import { root } from '../../scripts/paths.ts'
+import { newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { TOKEN_SECRET, TokenEndpoint } from '../support/tokens.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'waypost-recovery-'))
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, AGREEMENT_ROOMS: 'vote*' } })
+})
+afterAll(async () => {
+  await edge.stop()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+/** Starts a call of each feature, and resolves to their errors. */
+async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
+  const waypost = await openClient(edge.url, {
+    token: endpoint.token,
+    identity: `ada-${endpoint.status}`,
+    directory,
+  })
+  const to = (await openClient(edge.url)).id
+  const calls = [
+    openTopic(waypost, 'news', { timeoutMs }),
+    openAgreement(waypost, { timeoutMs }),
+    waypost.channel('mail').send('hello', { to, timeoutMs }),
+  ]
+  return { waypost, errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))) }
+}
+
+it('topics, agreements and mail: name a failing token endpoint when they time out, and recover', {
+  tags: ['slow'],
+}, async () => {
+  const endpoint = new TokenEndpoint(502)
+  const { waypost, errors } = await errorsWith(endpoint, 2_000)
+  expect(errors).toMatchObject(
+    Array(3).fill({ message: expect.stringContaining('token() failed: status 502') }),
+  )
+  const opening = openTopic(waypost, 'news')
+  endpoint.status = 200
+  expect((await opening).state).toBe('joined')
+  await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
+})
+
+it('topics, agreements and mail: reject with the refusal of the token endpoint, and do not ask it again', async () => {
+  const endpoint = new TokenEndpoint(403)
+  const { errors } = await errorsWith(endpoint, 20_000)
+  expect(errors).toMatchObject(
+    Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
+  )
+  expect(endpoint.requests).toBe(2) // One for the topic, and one without a room.
+})
+
+it('process: ends soon after close() while sockets, requests and token() get no answer', {
+  tags: ['slow'],
+}, async () => {
+  const proxy = await FlakyProxy.before(edge.port)
+  onTestFinished(() => proxy.close())
+  const source = `import { once } from 'node:events'
+    import { openAgreement } from './client/agreement/index.ts'
+    import { hostOf } from './client/core/features/feature-registry.ts'
+    import { openDocument } from './client/documents/index.ts'
+    import { openTopic } from './client/topics/index.ts'
+    import { connect } from './test/support/relay-client.ts'
+    import { TokenEndpoint } from './test/support/tokens.ts'
+    const [url, directory, name] = process.argv.slice(1)
+    const endpoint = new TokenEndpoint(200)
+    const waypost = await connect(url, { token: endpoint.token, identity: 'bob', directory })
+    await openAgreement(await waypost.join('vote'))
+    await openTopic(waypost, 'news')
+    const notes = await openDocument(waypost, 'notes')
+    await notes.members.invite('read')
+    console.log('open')
+    await once(process.stdin.resume(), 'end')
+    const pending = [hostOf(waypost, 'test').fetch('v1/bootstrap'), waypost.join(name)]
+    for (const call of pending) call.catch(() => {})
+    await new Promise((resolve) => setTimeout(resolve, 300))
+    endpoint.status = 'hangs'
+    waypost.join('another').catch(() => {})
+    await new Promise((resolve) => setTimeout(resolve, 300))
+    const closingAtMs = performance.now()
+    process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))
+    await waypost.close()`
+  const args = ['--no-warnings', '--input-type=module', '-e', source, proxy.url, directory, newRoom()]
+  const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'inherit'] })
+  onTestFinished(() => void child.kill())
+  await once(child.stdout, 'data')
+  proxy.goSilent()
+  child.stdin.end()
+  const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
+  expect(code).toBe(0)
+  // The shortest timeout that could end it otherwise is ten seconds.
+  expect(Number(String(exitMs))).toBeLessThan(9_000)
+})
