@@ -58,20 +58,26 @@ export class TopicCodec {
       this.#edgeKeys.unshift(edgeKey)
   }
 
-  /** Call it for one message after another. Rejects with `too-large`. */
+  /** Call it for one message after another. `nowMs` is the edge's time, and an empty `plain` makes a marker. Rejects with `too-large`. */
   async sign(
     plain: Uint8Array,
     flags: Omit<MessageFlags, 'isCompressed'>,
     compressFromBytes: number,
     nowMs: number,
+    previousId?: string,
   ): Promise<{ readonly speaker: Speaker; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const key = await this.#keyAt(nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
-    const header = messageHeader(key.speaker.session, this.#lastTimeMs, {
-      ...flags,
-      isCompressed: compressed !== undefined,
-    })
+    const header = messageHeader(
+      key.speaker.session,
+      this.#lastTimeMs,
+      {
+        ...flags,
+        isCompressed: compressed !== undefined,
+      },
+      previousId,
+    )
     const body = await this.#cipher.seal(header, compressed ?? plain)
     if (body.length > BODY_BYTES_MAX) throw tooLarge(plain.length)
     return { speaker: key.speaker, message: await key.sign(header, body) }
@@ -92,6 +98,7 @@ export class TopicCodec {
     const { header, body } = partsOf(message)
     const opened = await this.#cipher.open(header, body)
     if (opened === undefined) return { verdict: 'invalid' }
+    if (opened.length === 0) return { verdict: 'marker' }
     // A copy, because the application may change bytes in its value, and neighbours get the original.
     const [value] = decodeCbor(message.isCompressed ? await decompress(opened) : opened.slice())
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }

@@ -39,6 +39,7 @@ async function transform(
   let length = 0
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     length += next.value.length
+    // Cancelling only frees the stream. If that fails, the result is the same.
     if (length > most) return void reader.cancel().catch(() => {})
     chunks.push(next.value)
   }

@@ -4,7 +4,7 @@ import { WaypostError } from '../../protocol/core/errors.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Topic, TopicEvents, TopicMessageInfo } from './api.ts'
 
-/** Messages that wait for the first listener. Above this, the oldest is dropped. */
+/** Messages that wait for the first listener. Above this, the oldest is dropped, and the topic emits `missed`. */
 const WAITING_MAX = 100
 
 export interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'send'> {
@@ -16,6 +16,8 @@ export class TopicHandle {
   readonly api: Topic
   readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
   readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
+  /** Like messages, `missed` waits for its first listener. */
+  #hasMissed = false
   #isClosed = false
 
   constructor(shared: SharedTopic) {
@@ -48,7 +50,16 @@ export class TopicHandle {
 
   deliver(message: unknown, info: TopicMessageInfo): void {
     this.#waiting.push([message, info])
-    if (this.#waiting.length > WAITING_MAX) this.#waiting.shift()
+    if (this.#waiting.length > WAITING_MAX) {
+      this.#waiting.shift()
+      this.#hasMissed = true
+    }
+    // Without a listener for messages, each further one would repeat `missed`.
+    if (this.listeners.has('message')) this.#deliverWaiting()
+  }
+
+  missed(): void {
+    this.#hasMissed = true
     this.#deliverWaiting()
   }
 
@@ -61,9 +72,12 @@ export class TopicHandle {
   #deliverWaiting(): void {
     while (this.listeners.has('message') && !this.#isClosed) {
       const next = this.#waiting.shift()
-      if (next === undefined) return
+      if (next === undefined) break
       this.listeners.emit('message', ...next)
     }
+    if (!this.#hasMissed || this.#isClosed || !this.listeners.has('missed')) return
+    this.#hasMissed = false
+    this.listeners.emit('missed')
   }
 }
 

@@ -4,11 +4,13 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/names.ts'
 import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import type { Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
+import { nowMs, setAlarm } from '../core/machine-runner.ts'
 import { checkOptions } from '../core/options.ts'
 import type { Topic, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
@@ -19,14 +21,26 @@ export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.t
 /** The open topics of each client, by tag and name. */
 const clients = new WeakMap<FeatureHost, Map<string, Subscription>>()
 
-/** Resolves when messages arrive. Each call returns a handle of its own. The subscription ends when all are closed. */
+/**
+ * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the client reconnects by itself.
+ *
+ * Each call returns a handle of its own. The subscription ends when all handles are closed.
+ *
+ * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs` (default: 30 s), and `not-allowed` if
+ * the token does not cover this topic.
+ * @example
+ * const news = await openTopic<string>(waypost, 'news')
+ * news.on('message', (text) => console.log(text))
+ * news.on('missed', () => console.log('Some news may be missing.'))
+ */
 export async function openTopic<Message = unknown>(
   waypost: Waypost,
   name: string,
   options: TopicOptions<Message> = {},
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
-  const { password, signal } = options
+  const { password, signal, timeoutMs = DEFAULT_TIMEOUT_MS } = options
+  const deadlineMs = nowMs() + timeoutMs
   const host = hostOf(waypost, 'topics')
   const { network, suite } = host
   const subtle = crypto.subtle as unknown as Subtle
@@ -50,12 +64,15 @@ export async function openTopic<Message = unknown>(
   const abortion = Promise.withResolvers<never>()
   const abort = () => abortion.reject(aborted())
   signal?.addEventListener('abort', abort)
+  // Each caller has its own deadline. The subscription keeps trying for as long as one of them waits.
+  const alarm = setAlarm(deadlineMs, () => abortion.reject(subscription.relay.unreachableError()))
   try {
     await Promise.race([subscription.opened, abortion.promise])
   } catch (error) {
     await topic.close()
     throw error
   } finally {
+    alarm.cancel()
     signal?.removeEventListener('abort', abort)
   }
   return topic as Topic<Message>
@@ -67,7 +84,7 @@ function subscriptionsOf(host: FeatureHost): Map<string, Subscription> {
   const open = new Map<string, Subscription>()
   clients.set(host, open)
   host.edges.onMoved(() => {
-    for (const { relay } of open.values()) relay.give({ kind: 'moved' })
+    for (const subscription of open.values()) subscription.moved()
   })
   host.signal.addEventListener('abort', () => {
     for (const subscription of open.values()) subscription.end()

@@ -87,8 +87,12 @@ export class Neighbours {
       if (this.#isJoining || this.#groups === undefined || this.#size < 2 || this.#ports.closed.aborted)
         return
       this.#isJoining = true
-      // If the code does not load, the relay alone delivers, and the next size tries again.
-      this.#overlay = await this.#join().catch(() => undefined)
+      this.#overlay = await this.#join().catch(() => {
+        // The code did not load. The relay alone delivers until the answer to `wantGroups` makes us try again.
+        this.#ports.dropped('links-unavailable')
+        this.#regroupLater()
+        return undefined
+      })
       this.#isJoining = false
       if (this.#ports.closed.aborted) return this.#overlay?.leave()
     } else if (!haveChanged) return

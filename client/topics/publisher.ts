@@ -3,21 +3,21 @@
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
 import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE } from '../../protocol/topics/limits.ts'
 import type { SendOptions } from '../core/api/types.ts'
+import { nowMs, setAlarm } from '../core/machine-runner.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 import { type TopicCodec, tooLarge } from './codec.ts'
-
-const SEND_TIMEOUT_MS = 30_000
 
 export interface PublisherPorts {
   readonly name: string
   readonly codec: TopicCodec
   /** Aborted when the topic closes, with the error that `send` rejects with. */
   readonly closed: AbortSignal
-  nowMs(): number
+  edgeTime(): Promise<number>
   compressFromBytes(): number
   give(input: GossipInput): void
 }
@@ -26,6 +26,8 @@ export class Publisher {
   readonly #ports: PublisherPorts
   readonly #answers = new Map<string, PromiseWithResolvers<void>>()
   readonly #pending = new Set<PromiseWithResolvers<void>>()
+  /** Our last confirmed reliable message and those after it that may still succeed. The next message names the newest as its predecessor. */
+  #chain: string[] = []
   #signed: Promise<unknown> = Promise.resolve()
   #paidUntilMs = FULL
 
@@ -38,47 +40,69 @@ export class Publisher {
 
   async send(value: unknown, options: SendOptions = {}): Promise<void> {
     checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable'])
-    const { priority = 'normal', reliable = true, timeoutMs = SEND_TIMEOUT_MS, signal } = options
-    checkChoice('send: priority', priority, PRIORITIES)
-    const { codec, closed, nowMs, compressFromBytes, give } = this.#ports
-    closed.throwIfAborted()
+    checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
+    this.#ports.closed.throwIfAborted()
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
+    await this.#publish(plain, options)
+  }
+
+  sendMarker(): void {
+    // The gossip machine asks again until the relay has taken a marker, so a failure needs no handling here.
+    this.#publish(new Uint8Array(), {}).catch(() => {})
+  }
+
+  async #publish(plain: Uint8Array, options: SendOptions): Promise<void> {
+    const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
+    const { codec, edgeTime, compressFromBytes, give } = this.#ports
     const answer = Promise.withResolvers<void>()
     let id: string | undefined
     const abort = () => answer.reject(new WaypostError('aborted', 'send: aborted', { cause: signal?.reason }))
-    const timer = setTimeout(() => answer.reject(timedOut(timeoutMs)), timeoutMs)
+    const alarm = setAlarm(nowMs() + timeoutMs, () => answer.reject(timedOut(timeoutMs)))
     signal?.addEventListener('abort', abort)
     this.#pending.add(answer)
     if (signal?.aborted) abort()
     const publish = async () => {
-      const signed = await codec.sign(plain, { priority, isReliable: reliable }, compressFromBytes(), nowMs())
+      const timeMs = await edgeTime()
+      const flags = { priority, isReliable: reliable }
+      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, this.#chain.at(-1))
       if (!this.#pending.has(answer)) return
       this.#charge(costOf(signed.message))
       id = signed.message.id
       this.#answers.set(id, answer)
+      if (reliable) this.#chain.push(id)
       give({ kind: 'publish', ...signed })
     }
     this.#signed = this.#signed.then(publish).catch(answer.reject)
     await answer.promise.finally(() => {
-      clearTimeout(timer)
+      alarm.cancel()
       signal?.removeEventListener('abort', abort)
       this.#pending.delete(answer)
-      if (id !== undefined && this.#answers.delete(id)) give({ kind: 'cancel', id })
+      if (id === undefined || !this.#answers.delete(id)) return
+      this.#unchain(id)
+      give({ kind: 'cancel', id })
     })
   }
 
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'refused' }>): void {
     const answer = this.#answers.get(effect.id)
     this.#answers.delete(effect.id)
-    if (effect.kind === 'sent') return answer?.resolve()
+    if (effect.kind === 'sent') {
+      this.#chain.splice(0, Math.max(0, this.#chain.indexOf(effect.id)))
+      return answer?.resolve()
+    }
+    this.#unchain(effect.id)
     const { reason, retryAfterMs } = effect
     const topic = `the topic '${this.#ports.name}'`
     if (reason === 'rate-limited')
       answer?.reject(new WaypostError(reason, `send: ${topic} is at its rate limit`, { retryAfterMs }))
     else if (reason === 'stale')
       answer?.reject(
-        new WaypostError('timeout', 'send: the message came too late, or the clock of this device jumped'),
+        new WaypostError(
+          'timeout',
+          `send: the relay refused the message as out of date; this device slept, or its clock disagreed with the edge's`,
+          { hint: 'The client corrects its clock by itself. Send the message again.' },
+        ),
       )
     else
       answer?.reject(
@@ -91,8 +115,13 @@ export class Publisher {
     return Promise.allSettled([...this.#pending].map(({ promise }) => promise))
   }
 
+  /** Subscribers must not wait for a message whose `send` has failed. */
+  #unchain(id: string): void {
+    this.#chain = this.#chain.filter((other) => other !== id)
+  }
+
   #charge(cost: number): void {
-    const paid = take(this.#paidUntilMs, PUBLISH_RATE, cost, this.#ports.nowMs())
+    const paid = take(this.#paidUntilMs, PUBLISH_RATE, cost, nowMs())
     if (!paid.ok)
       throw new WaypostError(
         'rate-limited',

@@ -1,17 +1,18 @@
-// Keeps the socket to a topic's relay open, and knows the edge's time.
+// Keeps the socket to a topic's relay open.
 
 import type { WaypostError } from '../../protocol/core/errors.ts'
 import { CLOSE_CODE_BASE, FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { NEVER } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
 import type { EdgeDirectory } from '../core/edge/edge-access.ts'
+import type { EdgeSocket } from '../core/edge/edge-socket.ts'
 import { SocketRunner } from '../core/edge/socket-runner.ts'
-import { nowMs, setAlarm, type Time } from '../core/machine-runner.ts'
+import { nowMs, wallClockMs } from '../core/machine-runner.ts'
 import { roomErrorOf } from '../core/room/room-error.ts'
 
 export interface RelayListener {
   received(frames: readonly TopicFrame[]): void
+  answered?(pingedAtMs: number): void
   lost(): void
   /** The last call. */
   ended(error: WaypostError): void
@@ -20,32 +21,35 @@ export interface RelayListener {
 export interface RelayTarget {
   readonly name: string
   readonly tag: string
-  /** Ends with `edge-unreachable` if no socket is welcomed within this time. */
-  readonly firstWithinMs: number
 }
 
-/** A welcome is delayed by the network. So a smaller difference does not set the clock again. */
-const CLOCK_STEP_MS = 1_000
+/** If the device's date and the monotonic clock drift further apart, the device may have slept. */
+const SLEEP_MIN_MS = 5_000
+/** How long a publisher then waits for the edge's time. Without an edge, it goes on with the time that it has. */
+const TIME_WAIT_MS = 10_000
 
 export class RelaySocket {
-  /** The edge's clock. Subscribers agree on it, whatever their devices say. */
-  readonly time: Time = {
-    nowMs: () => nowMs() + (this.#offsetMs ?? 0),
-    setAlarm: (atMs, ring) => ({ atMs, cancel: setAlarm(atMs - (this.#offsetMs ?? 0), ring).cancel }),
-  }
+  readonly #name: string
   readonly #listener: RelayListener
   readonly #socket: SocketRunner
-  #offsetMs: number | undefined
+  #sockets: EdgeSocket | undefined
+  /** The device's date minus the monotonic clock, at the last welcome. */
+  #skewMs = wallClockMs() - nowMs()
+  #endTimeWait: (() => void) | undefined
 
-  constructor(edges: EdgeDirectory, { name, tag, firstWithinMs }: RelayTarget, listener: RelayListener) {
+  constructor(edges: EdgeDirectory, { name, tag }: RelayTarget, listener: RelayListener) {
     const path = `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`
+    this.#name = name
     this.#listener = listener
     this.#socket = new SocketRunner({
       pingMs: TOPIC_PING_MS,
-      firstWithinMs,
-      sockets: (give) => edges.keepRoomSocket(path, name, give),
+      sockets: (give) => {
+        this.#sockets = edges.keepRoomSocket(path, name, give)
+        return this.#sockets
+      },
       offer: (pass) => edges.joinOffer(pass),
       received: (bytes, socket) => this.#receive(bytes, socket),
+      answered: (pingedAtMs) => listener.answered?.(pingedAtMs),
       lost: () => listener.lost(),
       ended: (reason, { cause, edge }) => listener.ended(roomErrorOf(reason, name, cause, edge.url)),
     })
@@ -58,7 +62,30 @@ export class RelaySocket {
     if (this.#socket.isAccepted) this.#socket.send(encodeFrames(frames))
   }
 
+  /**
+   * Resolves when messages can be dated. The monotonic clock may stand still while the device sleeps, and the relay would refuse
+   * a message that is dated before the sleep. The welcome on a new socket tells the time again. Call it for one message after another.
+   */
+  async checkTime(): Promise<void> {
+    const skewMs = wallClockMs() - nowMs()
+    if (Math.abs(skewMs - this.#skewMs) < SLEEP_MIN_MS) return
+    this.#skewMs = skewMs
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(resolve, TIME_WAIT_MS)
+    this.#endTimeWait = resolve
+    this.give({ kind: 'renew' })
+    await promise
+    clearTimeout(timer)
+  }
+
+  /** Returns the error for a caller that has waited too long for the first welcome. */
+  unreachableError(): WaypostError {
+    const { cause, edge } = this.#sockets as EdgeSocket
+    return roomErrorOf('unreachable', this.#name, cause, edge.url)
+  }
+
   close(): void {
+    this.#endTimeWait?.()
     this.#socket.close()
   }
 
@@ -73,8 +100,8 @@ export class RelaySocket {
   }
 
   #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
-    const offsetMs = welcome.nowMs - nowMs()
-    if (Math.abs(offsetMs - (this.#offsetMs ?? NEVER)) > CLOCK_STEP_MS) this.#offsetMs = offsetMs
+    this.#skewMs = wallClockMs() - nowMs()
+    this.#endTimeWait?.()
     this.#socket.accepted(welcome.pass)
   }
 }

@@ -10,7 +10,7 @@ import { timeOf } from '../../protocol/topics/message.ts'
 import type { SendOptions, Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
-import { MachineRunner } from '../core/machine-runner.ts'
+import { MachineRunner, nowMs } from '../core/machine-runner.ts'
 import type { Topic, TopicOptions } from './api.ts'
 import { type Checked, TopicCodec } from './codec.ts'
 import { closedError, type SharedTopic, TopicHandle } from './handle.ts'
@@ -18,7 +18,6 @@ import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 
-const OPEN_TIMEOUT_MS = 20_000
 /** How long `close` waits for messages that are on their way. */
 const FLUSH_TIMEOUT_MS = 1_000
 
@@ -51,9 +50,10 @@ export class Subscription implements SharedTopic {
     this.opened = this.#opening.promise
     this.closed = this.#closing.signal
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
-    const target = { name, tag: cipher.tag, firstWithinMs: options.timeoutMs ?? OPEN_TIMEOUT_MS }
+    const target = { name, tag: cipher.tag }
     this.relay = new RelaySocket(host.edges, target, {
       received: (frames) => this.#fromRelay(frames),
+      answered: (pingedAtMs) => this.#runner.give({ kind: 'pong', pingedAtMs }),
       lost: () => {
         this.#runner.give({ kind: 'relayLost' })
         this.#setState('reconnecting')
@@ -62,7 +62,7 @@ export class Subscription implements SharedTopic {
     })
     const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
     this.#gossip = new Gossip({ self: host.self.connectionId, settings, random: Math.random })
-    this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect), this.relay.time)
+    this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
     this.#neighbours = new Neighbours({
       waypost,
       name: `topics/${cipher.tag}/${name}`,
@@ -75,7 +75,10 @@ export class Subscription implements SharedTopic {
       name,
       codec: this.#codec,
       closed: this.closed,
-      nowMs: this.relay.time.nowMs,
+      edgeTime: async () => {
+        await this.relay.checkTime()
+        return this.#gossip.edgeTime(nowMs())
+      },
       compressFromBytes: () => this.#neighbours.compressFromBytes,
       give: (input) => this.#runner.give(input),
     })
@@ -91,6 +94,12 @@ export class Subscription implements SharedTopic {
     this.relay.close()
     this.state = 'closed'
     for (const handle of this.#handles) handle.end(error)
+  }
+
+  /** The client has switched to another edge. */
+  moved(): void {
+    this.#runner.give({ kind: 'moved' })
+    this.relay.give({ kind: 'moved' })
   }
 
   open(): Topic {
@@ -140,11 +149,16 @@ export class Subscription implements SharedTopic {
       case 'deliver': {
         if (this.#host.isBlocked(effect.speaker.peer)) return
         const from = this.#codec.contactOf(effect.speaker)
-        const sentAt = timeOf(effect.message.id, this.relay.time.nowMs())
+        const sentAt = timeOf(effect.message.id, this.#gossip.edgeTime(nowMs()))
         const via = effect.from === RELAY ? 'relay' : 'direct'
         for (const handle of this.#handles) handle.deliver(effect.value, { from, sentAt, via })
         return
       }
+      case 'missed':
+        for (const handle of this.#handles) handle.missed()
+        return
+      case 'publishMarker':
+        return this.#publisher.sendMarker()
       case 'sent':
       case 'refused':
         return this.#publisher.answered(effect)
@@ -162,7 +176,7 @@ export class Subscription implements SharedTopic {
       if (message === undefined) checked = await this.#codec.checkSpeaker(speaker)
       else if (!this.#gossip.hasSeen(message.id)) checked = await this.#codec.checkMessage(speaker, message)
     } catch {
-      // The body does not decode, or the schema threw.
+      // The body does not decode, or the schema threw. The machine counts that as a dropped message.
       checked = { verdict: 'invalid' }
     }
     this.#runner.give({ kind: 'checked', check, ...checked })

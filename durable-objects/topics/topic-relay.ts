@@ -89,7 +89,7 @@ export class TopicRelay extends EdgeObject<Settings> {
   #keys: RelayKeys | undefined
   /** Frames are handled one after another, although verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
-  #timer: ReturnType<typeof setTimeout> | undefined
+  #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
   #sweepAtMs = 0
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -103,6 +103,7 @@ export class TopicRelay extends EdgeObject<Settings> {
     this.#topic = topic
     this.#machine = new Relay({
       node,
+      nowMs: Date.now(),
       settings: readSettings(TOPIC_SETTINGS, env),
       unreadBytes: (socket) => socket.bufferedAmount,
       subscribers,
@@ -253,16 +254,19 @@ export class TopicRelay extends EdgeObject<Settings> {
       if (effect.kind === 'verify') verify = effect
       else this.#perform(effect)
     this.#reporter?.observe(this.#machine, nowMs)
-    const { wakeAtMs } = this.#machine
-    if (wakeAtMs !== undefined)
-      this.#timer ??= setTimeout(
-        () => {
-          this.#timer = undefined
-          this.#give({ kind: 'wake' })
-        },
-        Math.ceil(wakeAtMs - nowMs),
-      )
+    this.#setTimer(nowMs)
     return verify
+  }
+
+  #setTimer(nowMs: number): void {
+    const atMs = this.#machine.wakeAtMs
+    if (atMs === this.#timer?.atMs) return
+    if (this.#timer !== undefined) clearTimeout(this.#timer.id)
+    const wake = () => {
+      this.#timer = undefined
+      this.#give({ kind: 'wake' })
+    }
+    this.#timer = atMs === undefined ? undefined : { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
   }
 
   #perform(effect: Exclude<RelayEffect<WebSocket>, Verify>): void {
@@ -290,7 +294,7 @@ export class TopicRelay extends EdgeObject<Settings> {
     }
   }
 
-  /** Tries twice. After that, neighbours repair what the subscribers behind that object missed. */
+  /** Tries twice. After that, the machine sees to it that the subscribers behind that object are told. */
   async #call(node: string, call: RelayCall): Promise<void> {
     let tally: Tally | undefined
     for (let attempt = 0; attempt < 2 && tally === undefined; attempt++) {
@@ -306,7 +310,7 @@ export class TopicRelay extends EdgeObject<Settings> {
       // A stub stays broken after a failure.
       if (tally === undefined) this.#stubs.delete(node)
     }
-    this.#give({ kind: 'reply', from: node, tally })
+    this.#give({ kind: 'reply', from: node, call, tally })
   }
 
   /** Removes subscribers that have stopped pinging. */
@@ -320,8 +324,10 @@ export class TopicRelay extends EdgeObject<Settings> {
   }
 
   #remove(socket: WebSocket, code?: RefusalCode): void {
+    // If the close of a socket wakes the object, workerd 1.20261208.1 leaves it out of `getWebSockets`. It may carry the replay log.
+    const log = (socket.deserializeAttachment() as Subscriber | null)?.log
     socket.serializeAttachment(null)
     if (code !== undefined) closeWith(socket, code)
-    this.#give({ kind: 'leave', socket })
+    this.#give({ kind: 'leave', socket, log })
   }
 }

@@ -44,6 +44,10 @@ export type TopicFrame =
     }
   /** Asks the relay for the messages that it got since then. */
   | { readonly kind: 'resume'; readonly sinceMs: number }
+  /** Ends the answer to `resume`. */
+  | { readonly kind: 'replayed' }
+  /** The relay cannot give this subscriber all messages. */
+  | { readonly kind: 'missed' }
 
 /** Types begin here, so that no frame of the core looks like one. Append new kinds at the end. */
 const FIRST_TYPE = 0xc0
@@ -62,6 +66,8 @@ const KINDS: readonly TopicFrame['kind'][] = [
   'wantGroups',
   'refused',
   'resume',
+  'replayed',
+  'missed',
 ]
 
 export function encodeFrames(frames: readonly TopicFrame[]): Uint8Array<ArrayBuffer> {
@@ -130,6 +136,8 @@ function payloadOf(frame: TopicFrame): Uint8Array {
     case 'groups':
       return fromHex(frame.home + frame.visit)
     case 'wantGroups':
+    case 'replayed':
+    case 'missed':
       return writer.done()
     case 'refused':
       return writer.bytes(fromHex(frame.id)).u8(REASONS.indexOf(frame.reason)).u32(frame.retryAfterMs).done()
@@ -172,6 +180,8 @@ function frameOf(kind: TopicFrame['kind'], reader: Reader): TopicFrame {
     case 'groups':
       return { kind, home: hex(GROUP_BYTES), visit: hex(GROUP_BYTES) }
     case 'wantGroups':
+    case 'replayed':
+    case 'missed':
       return { kind }
     case 'refused':
       return {

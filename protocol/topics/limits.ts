@@ -14,8 +14,12 @@ export const SPEAKERS_MAX = 1_000
 export const RELAYED_AGE_MAX_MS = 60_000
 /** The relay refuses messages that are dated further ahead. Publishers take their time from the relay. */
 export const RELAYED_AHEAD_MAX_MS = 15_000
-/** A relay object keeps messages this long in memory, for subscribers that reconnect. */
-export const REPLAY_MS = 30_000
+/**
+ * How far back a relay object replays messages to a subscriber that reconnects. A subscriber asks from its last proof that the
+ * old socket worked, which can be a whole ping period before an outage. This covers that period, an outage of 30 s and the
+ * longest wait before the next attempt. Above: `missed`.
+ */
+export const REPLAY_MS = 90_000
 /** Below this size the relay lists the subscribers, and a publisher with a link to each uses the links. */
 export const SMALL_TOPIC_BELOW = 10
 /** The messages of one publisher. Above: `rate-limited`. */

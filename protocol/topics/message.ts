@@ -2,9 +2,10 @@
 //
 //   speaker  session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1952, ML-DSA signature 3309
 //            on a closed edge also: the edge's signature 64, the user as JSON
-//   message  session 8, time 4, flags 1, body, Ed25519 signature 64
+//   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
 //
 // Session and time are the id of a message. The time is the edge's, in ms modulo 2^32, and always rises.
+// The previous message is the last reliable one of the same tab, so that subscribers can notice gaps. Zeros mean that there is none.
 
 import { SIZES } from '../core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../core/peer-id.ts'
@@ -19,7 +20,8 @@ export const ED25519 = { publicKey: 32, signature: 64 } as const
 export const CLAIM_BYTES = SPEAKER_SESSION_BYTES + SIZES.hash + 8 + ED25519.publicKey
 /** Without the edge's part. */
 export const SPEAKER_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature
-const BODY_AT = ID_BYTES + 1
+const PREVIOUS_AT = ID_BYTES + 1
+const BODY_AT = PREVIOUS_AT + ID_BYTES
 const FLAG = { priority: 3, unreliable: 4, compressed: 8 } as const
 
 export interface Speaker {
@@ -64,7 +66,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
   const flags = bytes[ID_BYTES] as number
   return {
     id,
-    session: id.slice(0, 2 * SPEAKER_SESSION_BYTES),
+    session: sessionOf(id),
     priority: PRIORITIES[flags & FLAG.priority] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
@@ -73,7 +75,12 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
 }
 
 /** Returns the bytes of a message before its body. */
-export function messageHeader(session: string, timeMs: number, flags: MessageFlags): Uint8Array {
+export function messageHeader(
+  session: string,
+  timeMs: number,
+  flags: MessageFlags,
+  previousId = '',
+): Uint8Array {
   const header = new Uint8Array(BODY_AT)
   header.set(fromHex(session))
   new DataView(header.buffer).setUint32(SPEAKER_SESSION_BYTES, timeMs % 2 ** 32)
@@ -81,7 +88,18 @@ export function messageHeader(session: string, timeMs: number, flags: MessageFla
     PRIORITIES.indexOf(flags.priority) |
     (flags.isReliable ? 0 : FLAG.unreliable) |
     (flags.isCompressed ? FLAG.compressed : 0)
+  header.set(fromHex(previousId), PREVIOUS_AT)
   return header
+}
+
+/** Returns the id of the reliable message that the same tab sent before this one, if there is one. */
+export function previousIdOf({ bytes }: TopicMessage): string | undefined {
+  const id = bytes.subarray(PREVIOUS_AT, BODY_AT)
+  return id.some((byte) => byte !== 0) ? toHex(id) : undefined
+}
+
+export function sessionOf(id: string): string {
+  return id.slice(0, 2 * SPEAKER_SESSION_BYTES)
 }
 
 export function partsOf({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {

@@ -9,7 +9,7 @@ import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { PUBLIC } from '../../protocol/topics/crypto/password.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
-import { parseMessage } from '../../protocol/topics/message.ts'
+import { parseMessage, partsOf } from '../../protocol/topics/message.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { subscribe } from './subscribers.ts'
@@ -29,7 +29,7 @@ async function attacker(name: string, access: Access) {
   const state = { losses: 0 }
   const socket = new RelaySocket(
     host.edges,
-    { name, tag: '', firstWithinMs: 20_000 },
+    { name, tag: '' },
     { received: (got) => frames.push(...got), lost: () => state.losses++, ended: () => {} },
   )
   onTestFinished(() => socket.close())
@@ -76,7 +76,7 @@ it('forged message: the relay closes the socket, and passes nothing on', async (
   const { socket, state, speaker, message } = await attacker(name, {})
   socket.send([
     { kind: 'speaker', speaker },
-    { kind: 'message', message: parseMessage(message.bytes.with(14, 0)) },
+    { kind: 'message', message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)) },
   ])
   await expect.poll(() => state.losses).toBe(1)
   expect(bob.frames.map(({ kind }) => kind)).not.toContain('message')

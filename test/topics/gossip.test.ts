@@ -1,8 +1,8 @@
-// The gossip machine against hostile neighbours.
+// The gossip machine against hostile neighbours, lost messages and wrong clocks.
 
 import { expect, it } from 'vitest'
 import { idFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { AGE_MAX_MS, GOSSIP_DEFAULTS, MESH_RATE } from '../../protocol/topics/gossip/limits.ts'
+import { AGE_MAX_MS, GOSSIP_DEFAULTS, MESH_RATE, REPAIR_MS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import {
   type GossipEffect,
@@ -42,6 +42,7 @@ function subscriber(verdict: Verdict = 'valid') {
   hear(
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, edgeKey: new Uint8Array(), pass: '' },
+    { kind: 'size', size: 100, tabs: [] },
     { kind: 'speaker', speaker },
   )
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
@@ -50,7 +51,13 @@ function subscriber(verdict: Verdict = 'valid') {
   }
   effects.length = 0
   return {
-    ...{ speaker, give, hear, wait },
+    ...{ speaker, clock, give, hear, wait },
+    /** Replaces the socket. The edge's clock shows `edgeMs`, and the relay replays these frames. */
+    reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
+      give({ kind: 'relayLost' })
+      hear(RELAY, { kind: 'welcome', nowMs: edgeMs, edgeKey: new Uint8Array(), pass: '' })
+      hear(RELAY, ...replay, { kind: 'replayed' })
+    },
     next: (options?: ToyOptions) =>
       ({ kind: 'message', message: toyMessage(speaker, ++clock.nowMs, options) }) as const,
     of: (kind: GossipEffect['kind']) => effects.filter((effect) => effect.kind === kind),
@@ -184,4 +191,90 @@ it('flood of ids: wanted messages count against the neighbour too, before they a
   wait(300)
   hear('a', ...frames)
   expect(of('check').length).toBeLessThanOrEqual(MESH_RATE.burst)
+})
+
+it('send without the relay: waits for subscribers that are not neighbours, but not for one whose link has failed', () => {
+  const { speaker, give, hear, wait, next, of } = subscriber()
+  const { message } = next()
+  for (const neighbour of ['b', 'c']) give({ kind: 'unlinked', neighbour })
+  hear(RELAY, { kind: 'size', size: 3, tabs: ['self', 'a', 'x'] })
+  give({ kind: 'relayLost' })
+  give({ kind: 'publish', speaker, message })
+  hear('a', { kind: 'have', ids: [message.id] })
+  wait(10_000)
+  expect(of('sent')).toEqual([])
+  give({ kind: 'linked', neighbour: 'x', peer: toyPeer(9) })
+  give({ kind: 'unlinked', neighbour: 'x' })
+  wait(2_000)
+  expect(of('sent')).toHaveLength(1)
+})
+
+it.each([
+  ['is reported once if nobody fills it', false, 1],
+  ['is not reported if a neighbour fills it', true, 0],
+])('gap between two messages of a publisher: %s', (_, isFilled, reports) => {
+  const { hear, wait, next, of } = subscriber()
+  wait(2_000)
+  const skipped = next()
+  hear(RELAY, next({ previousId: skipped.message.id }))
+  wait(REPAIR_MS - 1)
+  if (isFilled) hear('a', skipped)
+  wait(200_000)
+  expect(of('missed')).toHaveLength(reports)
+})
+
+it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
+  const { speaker, hear, wait, next, of } = subscriber()
+  wait(2_000)
+  const first = next({ previousId: toyMessage(speaker, BEGAN_AT_MS - 1).id })
+  hear(RELAY, first)
+  wait(10 * AGE_MAX_MS)
+  hear(RELAY, next({ previousId: first.message.id }))
+  wait(REPAIR_MS)
+  expect([of('deliver').length, of('missed')]).toEqual([2, []])
+})
+
+it.each([
+  ['is delivered when the key comes late', true, [1, 0]],
+  ['is reported if the key never comes', false, [0, 1]],
+])('message of an unknown publisher: %s', (_, doesKeyCome, expected) => {
+  const { clock, hear, wait, of } = subscriber()
+  const speaker = toySpeaker(7, clock.nowMs)
+  hear(RELAY, { kind: 'message', message: toyMessage(speaker, clock.nowMs) })
+  wait(8_000)
+  if (doesKeyCome) hear(RELAY, { kind: 'speaker', speaker })
+  wait(REPAIR_MS)
+  expect([of('deliver').length, of('missed').length]).toEqual(expected)
+})
+
+it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => {
+  const { speaker, clock, give, hear, wait, reconnect, next, of } = subscriber()
+  const [before, after] = [next(), next()]
+  const edgeMs = clock.nowMs
+  hear(RELAY, before)
+  clock.nowMs += 86_400_000
+  give({
+    kind: 'publish',
+    speaker: toySpeaker(9, clock.nowMs),
+    message: toyMessage(toySpeaker(9, 0), clock.nowMs),
+  })
+  give({ kind: 'pong', pingedAtMs: clock.nowMs })
+  hear(RELAY, after)
+  expect(of('reconnect')).toHaveLength(1)
+  reconnect(edgeMs + 500, before, after)
+  wait(REPAIR_MS)
+  expect(of('send')).toContainEqual({
+    kind: 'send',
+    to: RELAY,
+    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS }],
+  })
+  expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ speaker, message })))
+  expect(of('missed')).toEqual([])
+})
+
+it('move to another edge: is reported, whatever its relay replays', () => {
+  const { clock, give, reconnect, of } = subscriber()
+  give({ kind: 'moved' })
+  reconnect(clock.nowMs)
+  expect(of('missed')).toHaveLength(1)
 })

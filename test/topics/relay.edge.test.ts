@@ -11,6 +11,7 @@ import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader } from '../../protocol/topics/message.ts'
+import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/limits.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { joinOf, newPeer } from '../support/edge/socket.ts'
 import { hash, offerOf } from '../support/passes.ts'
@@ -72,6 +73,38 @@ it('regions: get objects of their own, which pass on messages and speakers after
   oceania[0]?.send({ kind: 'wantSpeaker', session: speaker.session })
   await expect.poll(() => oceania[0]?.last('speaker')).toEqual({ kind: 'speaker', speaker })
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
+})
+
+it('replay: survives hibernation, also when the socket that carried it closes meanwhile', async () => {
+  const topic = { network: 'default', name: 'quiet', tag: '' }
+  const { id: bytes, key } = await identityFromSeed(suite, newPeer())
+  const signatures = new TopicSignatures(subtle, suite, topic)
+  const { speaker, sign } = await signatures.makeSpeaker(
+    { bytes, key },
+    newPeer(),
+    Date.now() + SPEAKER_LIFETIME_MS / 2,
+  )
+  const oldest = await subscriber(topic.name, 'NA')
+  const publisher = await subscriber(topic.name, 'NA', bytes)
+  const sinceMs = Date.now()
+  // The publisher's attachment will have to hold both its speaker and a full log.
+  const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
+  const frame = {
+    kind: 'message',
+    message: await sign(messageHeader(speaker.session, sinceMs, FLAGS), body),
+  } as const
+  publisher.send({ kind: 'speaker', speaker }, frame)
+  await expect.poll(() => oldest.last('message')).toEqual(frame)
+  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
+  const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
+  await hibernate()
+  oldest.socket.close(1000)
+  await expect.poll(() => publisher.last('size')).toMatchObject({ size: 1 })
+  await hibernate()
+  const back = await subscriber(topic.name, 'NA')
+  back.send({ kind: 'resume', sinceMs })
+  await expect.poll(() => back.last('replayed')).toBeDefined()
+  expect([back.last('message'), back.last('missed')]).toEqual([frame, undefined])
 })
 
 it.each([

@@ -16,6 +16,7 @@ function relayOf(sockets: number) {
   const unread = new Map<number, number>()
   const machine = new Relay<number>({
     node: '',
+    nowMs: BEGAN_AT_MS,
     settings: readSettings(TOPIC_SETTINGS, {}),
     unreadBytes: (socket) => unread.get(socket) ?? 0,
   })
@@ -87,6 +88,7 @@ it('slow reader: loses low and unreliable messages first, then its socket', () =
   unread.set(2, 600_000)
   for (const options of [{ priority: 'low' }, { isReliable: false }, {}] as const) publish(1_000, options)
   expect([of(1, 'message').length, of(2, 'message').length, closed.size]).toEqual([4, 2, 0])
+  expect([of(1, 'missed').length, of(2, 'missed').length]).toEqual([0, 1])
   unread.set(2, 1_100_000)
   publish(1_000)
   expect([...closed]).toEqual([[2, 'slow-reader']])

@@ -1,6 +1,6 @@
 // Subscribers in the process of the test, each with a list of what it received.
 
-import { expect } from 'vitest'
+import { expect, vi } from 'vitest'
 import { openTopic, type TopicMessageInfo, type TopicOptions } from '../../client/topics/index.ts'
 import { openClient } from '../support/clients.ts'
 import type { NodeOptions } from '../support/relay-client.ts'
@@ -19,6 +19,8 @@ export async function subscribe(
     messages.push(message)
     infos.push(info)
   })
+  const missed = vi.fn()
+  topic.on('missed', missed)
   const has = (...expected: readonly unknown[]) => expect.poll(() => messages).toEqual(expected)
-  return { waypost, topic, messages, infos, has }
+  return { waypost, topic, messages, infos, missed, has }
 }

@@ -19,16 +19,18 @@ it('edge killed: subscribers go on over their links, and one without links catch
   tags: ['slow'],
 }, async () => {
   const first = await browser.page()
-  const pages = [first, await browser.tabBeside(first), await browser.tabBeside(first)]
+  // Without the relay, each `send` needs three other subscribers that it can reach.
+  const pages = [first]
+  while (pages.length < 4) pages.push(await browser.tabBeside(first))
   const hidden = await browser.tabBeside(first)
   for (const page of pages) await subscribeIn(page, edge.url, 'talk')
   await subscribeIn(hidden, edge.url, 'talk', true)
-  for (const page of pages) await hasNeighbours(page, 2)
+  for (const page of pages) await hasNeighbours(page, 3)
   const result = await converse(pages, 6, 400, () => edge.kill())
   expect(result).toMatchObject({ rejected: 0, missed: 0, doubled: 0 })
   expect(result.direct).toBeGreaterThan(0)
   await edge.up()
-  await expect.poll(() => hidden.evaluate(() => subscriber.heard.length), { timeout: 40_000 }).toBe(18)
+  await expect.poll(() => hidden.evaluate(() => subscriber.heard.length), { timeout: 40_000 }).toBe(24)
 })
 
 it('silent neighbour: a sender stops waiting for it, and it catches up when it recovers', {

@@ -3,10 +3,11 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { get } from 'node:http'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openTopic } from '../../client/topics/index.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { offerOf } from '../support/passes.ts'
 import { subscribe } from './subscribers.ts'
@@ -21,6 +22,13 @@ afterAll(() => edge.stop())
 async function pair(options = {}) {
   const name = newRoom()
   return [await subscribe(edge.url, name, options), await subscribe(edge.url, name, options)] as const
+}
+
+/** Returns a proxy in front of the edge, which is closed after the test. */
+async function proxied() {
+  const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
+  onTestFinished(() => proxy.close())
+  return proxy
 }
 
 it('topic: delivers values in order to the other subscribers, with their sender', async () => {
@@ -98,6 +106,70 @@ it('topic: keeps messages for its first listener', async () => {
   expect(await new Promise((resolve) => late.on('message', resolve))).toBe('early')
 })
 
+it('topic: emits missed if more messages wait for the first listener than it keeps', async () => {
+  const [ada] = await pair()
+  const bob = await subscribe(edge.url, ada.topic.name)
+  const late = await openTopic(bob.waypost, ada.topic.name)
+  const numbers = Array.from({ length: 101 }, (_, i) => i)
+  await Promise.all(numbers.map((number) => ada.topic.send(number)))
+  await bob.has(...numbers)
+  await new Promise<void>((resolve) => late.on('missed', resolve))
+  expect(await new Promise((resolve) => late.on('message', resolve))).toBe(1)
+  expect(bob.missed).not.toHaveBeenCalled()
+})
+
+it('short reconnect: replays the messages of the outage, and does not emit missed', async () => {
+  const proxy = await proxied()
+  const ada = await subscribe(edge.url, newRoom())
+  const bob = await subscribe(proxy.url, ada.topic.name)
+  proxy.goSilent()
+  await ada.topic.send('meanwhile')
+  proxy.cut()
+  proxy.speak()
+  await bob.has('meanwhile')
+  await ada.topic.send('afterwards')
+  await bob.has('meanwhile', 'afterwards')
+  expect(bob.missed).not.toHaveBeenCalled()
+})
+
+it('silent connection: a publisher notices it within seconds, and its message arrives afterwards', {
+  tags: ['slow'],
+}, async () => {
+  const proxy = await proxied()
+  const bob = await subscribe(edge.url, newRoom())
+  const ada = await subscribe(proxy.url, bob.topic.name)
+  proxy.goSilent()
+  const sent = ada.topic.send('through the tunnel')
+  await expect.poll(() => ada.topic.state, { timeout: 10_000 }).toBe('reconnecting')
+  proxy.speak()
+  await sent
+  await bob.has('through the tunnel')
+})
+
+it('clock: sending goes on after the date of the device has jumped', async () => {
+  const [ada, bob] = await pair()
+  await ada.topic.send('before')
+  const realNow = Date.now
+  const now = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + 600_000)
+  onTestFinished(() => now.mockRestore())
+  await ada.topic.send('after')
+  await bob.has('before', 'after')
+  expect(bob.infos[1]?.sentAt).toBeLessThan(realNow() + 1_000)
+})
+
+it('openTopic: each caller has its own timeout', async () => {
+  const proxy = await proxied()
+  const waypost = await openClient(proxy.url)
+  const name = newRoom()
+  proxy.goSilent()
+  const [hasty, patient, hastyToo] = [50, 30_000, 50].map((timeoutMs) =>
+    codeOf(openTopic(waypost, name, { timeoutMs })),
+  )
+  expect(await Promise.all([hasty, hastyToo])).toEqual(['edge-unreachable', 'edge-unreachable'])
+  proxy.speak()
+  expect(await patient).toBe('none')
+})
+
 it('send: refuses a message that is too large, and a burst above the rate', async () => {
   const [ada] = await pair()
   expect(await codeOf(ada.topic.send(new Uint8Array(randomBytes(62_000))))).toBe('too-large')
@@ -125,7 +197,7 @@ it('openTopic: a second handle outlives the first, and must have the same schema
   expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'joined'])
 })
 
-it('relay restart: a message that was sent meanwhile arrives once', async () => {
+it('relay restart: a message that was sent meanwhile arrives once, and subscribers learn that others may be lost', async () => {
   const [ada, bob] = await pair()
   await ada.topic.send(1)
   await bob.has(1)
@@ -135,6 +207,7 @@ it('relay restart: a message that was sent meanwhile arrives once', async () => 
   await edge.up()
   await sent
   await bob.has(1, 2)
+  await expect.poll(() => bob.missed.mock.calls.length).toBe(1)
 })
 
 it('slow reader: the relay removes a socket that does not read', { tags: ['slow'] }, async () => {

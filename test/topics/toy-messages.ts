@@ -18,6 +18,7 @@ import {
 export interface ToyOptions extends Partial<MessageFlags> {
   readonly bodyBytes?: number
   readonly isForged?: boolean
+  readonly previousId?: string | undefined
 }
 
 const idBytes = (number: number) => concat([new Writer().u32(number).done(), new Uint8Array(28)])
@@ -35,7 +36,12 @@ export function toySpeaker(number: number, nowMs: number): Speaker {
 
 export function toyMessage({ session }: Speaker, timeMs: number, options: ToyOptions = {}): TopicMessage {
   const { bodyBytes = 100, isForged = false, priority = 'normal', isReliable = true } = options
-  const header = messageHeader(session, timeMs, { priority, isReliable, isCompressed: false })
+  const header = messageHeader(
+    session,
+    timeMs,
+    { priority, isReliable, isCompressed: false },
+    options.previousId,
+  )
   return parseMessage(
     concat([header, new Uint8Array(bodyBytes + ED25519.signature - 1), Uint8Array.of(Number(isForged))]),
   )

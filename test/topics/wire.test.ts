@@ -33,6 +33,8 @@ it('frames: decode to what was encoded', () => {
     { kind: 'size', size: 300_000, tabs: ['A'.repeat(22)] },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
     { kind: 'resume', sinceMs: BEGAN_AT_MS },
+    { kind: 'missed' },
+    { kind: 'replayed' },
   ]
   expect(decodeFrames(encodeFrames(frames))).toEqual(frames)
 })

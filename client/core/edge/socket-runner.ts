@@ -4,6 +4,7 @@ import {
   ReconnectingSocket,
   type SocketEnd,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { MachineRunner, nowMs } from '../machine-runner.ts'
 import type { EdgeSocket, EdgeSocketInput } from './edge-socket.ts'
 import { watchNetwork } from './network-change.ts'
@@ -17,15 +18,23 @@ export interface SocketRunnerOptions {
   offer(pass: string): string[]
   /** Gets the messages of the newest socket. */
   received(bytes: Uint8Array, socket: number): void
+  /** The edge answered the ping that we sent at this time, so everything that it wrote before then has arrived. */
+  answered?(pingedAtMs: number): void
   lost(): void
   /** The last call. */
   ended(reason: SocketEnd, sockets: EdgeSocket): void
 }
 
 /** `renew` replaces an accepted socket. */
-type Input = EdgeSocketInput | { readonly kind: 'wake' } | { readonly kind: 'renew' }
+type Input =
+  | EdgeSocketInput
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'renew' }
+  | { readonly kind: 'sent'; readonly bytes: number }
 
 const NEVER = Number.POSITIVE_INFINITY
+/** 64 kbit/s. A ping queues behind a large message, so the early ping waits until such a connection would have sent it. */
+const SLOW_UPLOAD_BYTES_PER_MS = 8
 
 /** Connects after the input `start`. */
 export class SocketRunner {
@@ -34,12 +43,20 @@ export class SocketRunner {
   readonly #connection: ReconnectingSocket
   readonly #runner: MachineRunner<Input, never>
   readonly #unwatch = watchNetwork(() => this.give({ kind: 'networkChanged' }))
+  /** When each unanswered ping of the newest socket was sent. */
+  #pingsAtMs: number[] = []
 
   constructor(options: SocketRunnerOptions) {
     const sockets = options.sockets((input) => this.give(input))
     const connection = new ReconnectingSocket(Math.random, options.firstWithinMs ?? NEVER, {
-      do: (effect) => sockets.perform(effect),
-      connect: (socket, pass) => sockets.open(socket, options.offer(pass)),
+      do: (effect) => {
+        if (effect.kind === 'sendText') this.#pingsAtMs.push(nowMs())
+        sockets.perform(effect)
+      },
+      connect: (socket, pass) => {
+        this.#pingsAtMs = []
+        sockets.open(socket, options.offer(pass))
+      },
       wantPass: () => {}, // The next socket gets its pass by HTTP, or with its welcome.
       interrupted: () => {
         sockets.changed(false)
@@ -83,10 +100,12 @@ export class SocketRunner {
     if (pass !== '') this.#sockets.renewed(pass)
   }
 
-  /** Drops the message while there is no socket. */
+  /** Drops the message while there is no socket. If the edge then stays silent, an early ping finds out whether the socket is dead. */
   send(message: Uint8Array): void {
     const { socket } = this.#connection
-    if (socket !== undefined) this.#sockets.perform({ kind: 'sendMessage', socket, message })
+    if (socket === undefined) return
+    this.#sockets.perform({ kind: 'sendMessage', socket, message })
+    this.give({ kind: 'sent', bytes: message.length })
   }
 
   close(): void {
@@ -100,6 +119,14 @@ export class SocketRunner {
     const connection = this.#connection
     if (input.kind === 'wake') return connection.wake(atMs)
     if (input.kind === 'renew') return this.isAccepted ? connection.renew(atMs) : undefined
+    if (input.kind === 'sent')
+      return this.isAccepted
+        ? connection.sent(atMs + Math.floor(input.bytes / SLOW_UPLOAD_BYTES_PER_MS))
+        : undefined
+    if (input.kind === 'socketText' && input.text === KEEP_ALIVE_PONG && input.socket === connection.socket) {
+      const pingedAtMs = this.#pingsAtMs.shift()
+      if (pingedAtMs !== undefined) this.#options.answered?.(pingedAtMs)
+    }
     if (input.kind !== 'socketMessage') return connection.receive(input, atMs)
     if (connection.hears(input.socket)) this.#options.received(input.bytes, input.socket)
   }

@@ -1,7 +1,7 @@
 // The settings and limits of gossip between subscribers.
 
 import type { Rate } from '../../core/rate-limit/token-bucket.ts'
-import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
+import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS, REPLAY_MS } from '../limits.ts'
 
 export interface GossipSettings {
   /** Ids of new messages go to the neighbours within this time. Default: 1,000. */
@@ -16,7 +16,7 @@ export interface GossipSettings {
   readonly calmMs: number
   /** How often a subscriber tests its neighbours by asking for a message that it has. Default: 60,000. */
   readonly probeMs: number
-  /** Neighbours that must have a message before `send` resolves without the relay. Default: 3. */
+  /** Subscribers that must confirm a message before `send` resolves without the relay, or all in a smaller topic. Default: 3. */
   readonly confirmations: number
   /** A neighbour has broken its promise if a wanted message has not come by then. Default: 3,000. */
   readonly promiseMs: number
@@ -42,7 +42,7 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
 /** Subscribers accept twice the age and lead that the relay does, so a message that it took is never stale. */
 export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
-/** Messages from before the subscription are dropped. This allows for the error of a publisher's clock. */
+/** Neighbours' messages from before the subscription are dropped. This allows for the error of a publisher's clock. */
 export const CLOCK_ERROR_MS = 5_000
 /** Ids of recent messages that a new neighbour gets. */
 export const CATCH_UP_IDS_MAX = 256
@@ -52,8 +52,16 @@ export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2
 export const ID_COST = 0.1
 /** Messages of neighbours that a subscriber hands to its own relay, each with its speaker. Above: only passed on. */
 export const HAND_OVER_RATE: Rate = { perSecond: 6, burst: 36 }
-/** Messages of one source that wait for their speaker, and how long. Above: dropped, and wanted again later. */
-export const HELD = { costMax: 1_000, ms: 5_000 } as const
+/** Messages of one source that wait for their speaker, and how long. Above: dropped, which ends in `missed` unless another copy comes. */
+export const HELD = { costMax: 2_000, ms: REPLAY_MS, askAgainMs: 5_000 } as const
+/** How long the relay and the neighbours have to bring a message that we know to be missing. Above: `missed`. */
+export const REPAIR_MS = 10_000
+/** Missing messages that a subscriber waits for at once. Above: `missed`. */
+export const MISSING_IDS_MAX = 2_000
+/** A lasting cause of loss, such as a slow connection, is reported at most this often. */
+export const MISSED_EVERY_MS = 5_000
+/** A publisher repeats a marker this often until the relay has taken one. */
+export const MARKER_EVERY_MS = 10_000
 /** A probe asks for a message of at most this size, this long after it came. */
 export const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 /** A relay that restarts may lose what it took last. So a publisher resends the messages of this time. */

@@ -4,6 +4,9 @@
 // 2. Only checked messages are announced or passed on.
 // 3. A subscriber whose relay is lost or misses messages asks its neighbours for bodies. When all do, this is gossipsub.
 // 4. A neighbour's messages cost it tokens before they are checked, also those that we asked for.
+// 5. A reliable message that is not delivered leads to the effect `missed`. continuity.ts explains how.
+//
+// Timers run on the host's monotonic clock. Only the times in message ids are on the edge's clock, which each welcome tells us.
 
 import type { Machine, Random } from '../../core/machine-interface.ts'
 import { FULL, take } from '../../core/rate-limit/token-bucket.ts'
@@ -11,7 +14,8 @@ import { equalBytes } from '../../core/wire/bytes.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { costOf, SPEAKER_LIFETIME_MS } from '../limits.ts'
-import { type Speaker, type TopicMessage, timeOf } from '../message.ts'
+import { previousIdOf, type Speaker, type TopicMessage, timeOf } from '../message.ts'
+import { Continuity } from './continuity.ts'
 import {
   AGE_MAX_MS,
   AHEAD_MAX_MS,
@@ -35,6 +39,9 @@ export interface GossipOptions {
   readonly random: Random
 }
 
+/** A welcome is delayed by the network, so a smaller difference does not change our estimate of the edge's clock. */
+const CLOCK_STEP_MS = 1_000
+
 export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #settings: GossipSettings
   readonly #random: Random
@@ -44,6 +51,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #speakers: Speakers
   readonly #wants: Wants
   readonly #outbox: Outbox
+  readonly #continuity: Continuity
   /** Messages that a neighbour brought, and when the relay has missed them. The earliest first. */
   readonly #gaps = new Map<string, number>()
   /** Ids for the next heartbeat, each with the neighbours that need no announcement. */
@@ -54,10 +62,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #wantsBodies = false
   #calmAtMs = NEVER
   #isCarrier = true
+  /** The edge's clock minus ours. */
+  #offsetMs = 0
+  /** The edge's times of the first welcome and of the latest. */
   #subscribedAtMs = NEVER
   #connectedAtMs = NEVER
-  /** When the relay last brought a message. */
-  #relayedAtMs = 0
   #handOverPaidUntilMs = FULL
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect) => void this.#effects.push(effect)
@@ -68,6 +77,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#store = new MessageStore(settings.keptBytesMax)
     this.#wants = new Wants(settings, this.#emit)
     this.#speakers = new Speakers(this.#wants, this.#emit)
+    this.#continuity = new Continuity(this.#emit)
     this.#outbox = new Outbox({
       self,
       settings,
@@ -85,9 +95,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   get wakeAtMs(): number | undefined {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
-    const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs)
+    const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
     const atMs = Math.min(this.#heartbeatAtMs, this.#calmAtMs, gapAtMs, probeAtMs, partsAtMs)
     return atMs === NEVER ? undefined : atMs
+  }
+
+  /** Converts a time on the host's clock to the edge's, on which all subscribers agree whatever their devices say. */
+  edgeTime(nowMs: number): number {
+    return nowMs + this.#offsetMs
   }
 
   /** The host need not check another copy of such a message, and may call it valid. */
@@ -123,16 +138,22 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#send(input.neighbour, this.#modeFrame('hello'))
       }
       case 'unlinked':
-        return void this.#neighbours.delete(input.neighbour)
+        this.#neighbours.delete(input.neighbour)
+        return this.#outbox.unlinked(input.neighbour)
       case 'relayLost':
         this.#calmAtMs = NEVER
         this.#setMode(true, this.#isCarrier)
+        this.#continuity.interrupted()
         return this.#outbox.disconnected()
+      case 'pong':
+        return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
+      case 'moved':
+        return this.#continuity.moved()
       case 'carrier':
         return this.#setMode(this.#wantsBodies, input.isCarrier)
       case 'publish':
         if (this.#speakers.get(input.speaker.session) === undefined) this.#speakers.add(input.speaker)
-        this.#store.see(input.message.id, nowMs)
+        this.#store.see(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
       case 'cancel':
         return this.#outbox.cancel(input.id)
@@ -142,10 +163,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #fromRelay(frame: TopicFrame, nowMs: number): void {
     switch (frame.kind) {
       case 'message':
-        this.#relayedAtMs = nowMs
-        this.#gaps.delete(frame.message.id)
-        if (this.#store.has(frame.message.id)) return this.#outbox.taken(frame.message.id, nowMs)
-        return this.#arrived(RELAY, frame.message, false, nowMs)
+        return this.#relayed(frame.message, nowMs)
       case 'have':
         for (const id of frame.ids) this.#outbox.taken(id, nowMs)
         return
@@ -156,22 +174,44 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'wantSpeaker':
         return this.#outbox.speakerWanted(nowMs)
       case 'size':
-        return this.#outbox.listed(frame.tabs, nowMs)
+        return this.#outbox.listed(frame, nowMs)
       case 'welcome':
-        return this.#welcomed(nowMs)
+        return this.#welcomed(frame.nowMs, nowMs)
+      case 'replayed':
+        return this.#continuity.replayed(nowMs)
+      case 'missed':
+        return this.#continuity.lost(nowMs)
     }
   }
 
-  #welcomed(nowMs: number): void {
-    if (this.#subscribedAtMs === NEVER) {
-      this.#subscribedAtMs = nowMs
+  #relayed(message: TopicMessage, nowMs: number): void {
+    const { id, session, isReliable } = message
+    const edgeMs = this.edgeTime(nowMs)
+    const isTimely = this.#isTimely(id, nowMs)
+    this.#gaps.delete(id)
+    if (isTimely) this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
+    if (this.#store.has(id)) return this.#outbox.taken(id, nowMs)
+    if (isReliable && (!isTimely || this.#speakers.get(session) === undefined))
+      this.#continuity.expect(id, nowMs)
+    if (isTimely) return this.#speakers.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
+    this.#emit({ kind: 'drop', reason: 'stale' })
+    // Our clock may be wrong. A new socket corrects it and replays the message. During a replay it has just been corrected.
+    if (!this.#continuity.isLive) return
+    this.#continuity.interrupted()
+    this.#emit({ kind: 'reconnect' })
+  }
+
+  #welcomed(edgeMs: number, nowMs: number): void {
+    const isFirst = this.#subscribedAtMs === NEVER
+    const errorMs = edgeMs - this.edgeTime(nowMs)
+    const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
+    this.#offsetMs += stepMs
+    if (isFirst) {
+      this.#subscribedAtMs = edgeMs
       this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
-    } else {
-      const sinceMs = Math.max(this.#subscribedAtMs, this.#relayedAtMs - CLOCK_ERROR_MS)
-      this.#send(RELAY, { kind: 'resume', sinceMs: Math.floor(sinceMs) })
-      this.#calmAtMs = nowMs + this.#settings.calmMs
-    }
-    this.#connectedAtMs = nowMs
+    } else this.#calmAtMs = nowMs + this.#settings.calmMs
+    this.#connectedAtMs = edgeMs
+    this.#continuity.welcomed(edgeMs, stepMs, nowMs)
     this.#speakers.askRelayAgain()
     this.#outbox.connected()
   }
@@ -238,7 +278,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!this.#charge(neighbour, costOf(message), nowMs)) return
     this.#outbox.heldBy(id, from)
     if (this.#store.has(id)) this.#acknowledge(from, this.#speakers.get(message.session), message)
-    else this.#arrived(from, message, isUnrelayed, nowMs)
+    else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
+    else if (this.#isSinceSubscription(id, nowMs)) this.#speakers.check({ from, message, isUnrelayed }, nowMs)
   }
 
   /** Returns true if the neighbour is the publisher. It waits for this answer. */
@@ -252,7 +293,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const askAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
       if (this.#store.has(id)) this.#outbox.heldBy(id, from)
-      else if (this.#isTimely(id, nowMs) && timeOf(id, nowMs) >= this.#subscribedAtMs - CLOCK_ERROR_MS)
+      else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
         this.#wants.announced(id, from, askAtMs)
     }
   }
@@ -268,15 +309,13 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #isTimely(id: string, nowMs: number): boolean {
-    const ageMs = nowMs - timeOf(id, nowMs)
+    const edgeMs = this.edgeTime(nowMs)
+    const ageMs = edgeMs - timeOf(id, edgeMs)
     return ageMs <= AGE_MAX_MS && ageMs >= -AHEAD_MAX_MS
   }
 
-  #arrived(from: string, message: TopicMessage, isUnrelayed: boolean, nowMs: number): void {
-    if (!this.#isTimely(message.id, nowMs))
-      return this.#emit(from === RELAY ? { kind: 'reconnect' } : { kind: 'drop', reason: 'stale' })
-    if (timeOf(message.id, nowMs) >= this.#subscribedAtMs - CLOCK_ERROR_MS)
-      this.#speakers.check({ from, message, isUnrelayed }, nowMs)
+  #isSinceSubscription(id: string, nowMs: number): boolean {
+    return timeOf(id, this.edgeTime(nowMs)) >= this.#subscribedAtMs - CLOCK_ERROR_MS
   }
 
   #checked({ check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
@@ -292,16 +331,23 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const { id } = message
     if (from === RELAY) this.#gaps.delete(id)
     if (this.#store.has(id)) return void this.#acknowledge(from, speaker, message)
-    const timeMs = timeOf(id, nowMs)
+    const edgeMs = this.edgeTime(nowMs)
+    const timeMs = timeOf(id, edgeMs)
     const lifeMs = speaker.expiresAtMs - timeMs
     if (lifeMs < 0 || lifeMs > SPEAKER_LIFETIME_MS) return this.#emit({ kind: 'drop', reason: 'stale' })
-    if (from !== RELAY && this.#meshRate.take(speaker.peer, costOf(message), nowMs) > 0)
+    if (from !== RELAY && this.#meshRate.take(speaker.peer, costOf(message), nowMs) > 0) {
+      if (message.isReliable) this.#continuity.expect(id, nowMs)
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
-    this.#store.see(id, nowMs)
+    }
+    this.#store.see(id, edgeMs)
     this.#wants.found(id)
+    this.#continuity.found(id)
+    const previousId = previousIdOf(message)
+    if (previousId !== undefined && !this.#store.has(previousId))
+      this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
     const isFromPublisher = this.#acknowledge(from, speaker, message)
     if (verdict === 'invalid') return this.#emit({ kind: 'drop', reason: 'malformed' })
-    this.#emit({ kind: 'deliver', speaker, message, from, value })
+    if (verdict === 'valid') this.#emit({ kind: 'deliver', speaker, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
@@ -350,6 +396,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #wake(nowMs: number): void {
     this.#wants.wake(nowMs)
     this.#outbox.wake(nowMs)
+    this.#continuity.wake(nowMs)
     if (nowMs >= this.#heartbeatAtMs) this.#announce()
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
       for (const [neighbour, { isCarrier, linkedAtMs }] of this.#neighbours)

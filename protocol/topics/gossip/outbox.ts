@@ -3,11 +3,14 @@
 // 1. the links, if the topic is small and each subscriber is a neighbour;
 // 2. the relay;
 // 3. all neighbours, as `unrelayed`. The relay still gets it when it is back, for subscribers without links.
+//
+// A subscriber learns of a lost message from the next one. So if our last confirmed message never reached the relay, and some
+// subscriber may lack it, we follow it with a marker: an empty message that takes the relay.
 
 import type { TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, RELAYED_AGE_MAX_MS, REPLAY_MS } from '../limits.ts'
 import type { Speaker, TopicMessage } from '../message.ts'
-import { type GossipSettings, RESENT_MS } from './limits.ts'
+import { type GossipSettings, MARKER_EVERY_MS, RESENT_MS } from './limits.ts'
 import { type Emit, NEVER, type Neighbour, RELAY } from './types.ts'
 
 export interface OutboxPorts {
@@ -22,6 +25,8 @@ export interface OutboxPorts {
 
 interface Entry {
   readonly message: TopicMessage
+  /** Counts our messages, from 1. */
+  readonly number: number
   readonly expiresAtMs: number
   /** Neighbours that said that they have it. */
   readonly holders: Set<string>
@@ -34,14 +39,25 @@ interface Entry {
 }
 
 export class Outbox {
-  wakeAtMs = NEVER
+  #entriesDueAtMs = NEVER
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
   /** True while the relay is connected. */
   isConnected = false
   /** The other subscribers of a small topic. Empty for a larger one. */
   #tabs: readonly string[] = []
+  /** The subscribers besides us, as the relay last counted them. */
+  #others = 0
+  /** Listed subscribers whose link to us has failed. Without the relay, that is the only sign that one has left. */
+  #unlinked: readonly string[] = []
   #relayNeededUntilMs = 0
+  /** The numbers of our newest message, of the newest that the relay took, and of the newest that took only the links. */
+  #published = 0
+  #relayed = 0
+  #linkOnly = 0
+  /** The number of the newest confirmed message that a subscriber may lack. */
+  #doubtful = 0
+  #markerAtMs = 0
   /** Our session that the relay got on this socket, and the last that it accepted a message of. */
   #introduced: string | undefined
   #accepted: string | undefined
@@ -50,6 +66,14 @@ export class Outbox {
 
   constructor(ports: OutboxPorts) {
     this.#ports = ports
+  }
+
+  get wakeAtMs(): number {
+    return Math.min(this.#entriesDueAtMs, this.#needsMarker ? this.#markerAtMs : NEVER)
+  }
+
+  get #needsMarker(): boolean {
+    return this.isConnected && this.#doubtful > this.#relayed
   }
 
   publish(message: TopicMessage, nowMs: number): void {
@@ -87,11 +111,20 @@ export class Outbox {
     }
   }
 
-  listed(tabs: readonly string[], nowMs: number): void {
+  listed({ size, tabs }: Extract<TopicFrame, { kind: 'size' }>, nowMs: number): void {
     const others = tabs.filter((tab) => tab !== this.#ports.self)
     // A subscriber that left may be reconnecting. Only the relay can replay what it misses.
     if (this.#tabs.some((tab) => !others.includes(tab))) this.#relayNeededUntilMs = nowMs + REPLAY_MS
+    // This list may have been delayed, and a newcomer may have been here while we used only the links.
+    if (others.filter((tab) => this.#tabs.includes(tab)).length < size - 1)
+      this.#doubtful = Math.max(this.#doubtful, this.#linkOnly)
     this.#tabs = others
+    this.#others = size - 1
+    this.#unlinked = this.#unlinked.filter((tab) => others.includes(tab))
+  }
+
+  unlinked(neighbour: string): void {
+    this.#unlinked = this.#tabs.filter((tab) => tab === neighbour || this.#unlinked.includes(tab))
   }
 
   taken(id: string, nowMs: number): void {
@@ -99,6 +132,7 @@ export class Outbox {
     if (entry === undefined || entry.state === 'taken') return
     entry.state = 'taken'
     this.#accepted = entry.message.session
+    this.#relayed = Math.max(this.#relayed, entry.number)
     this.#settle(entry)
     this.#ports.share(entry.message)
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
@@ -108,9 +142,12 @@ export class Outbox {
     const entry = this.#entries.get(frame.id)
     // Neighbours may still confirm a message that they got.
     if (entry === undefined || (entry.isSpread && !entry.isSettled && frame.reason === 'rate-limited')) return
-    this.#entries.delete(frame.id)
-    if (!entry.isSettled) this.#ports.emit(frame)
-    if (frame.reason === 'stale' && !entry.isSpread) this.#ports.emit({ kind: 'reconnect' })
+    this.#end(entry)
+    // The relay would refuse a marker too.
+    if (frame.reason === 'not-allowed') this.#doubtful = 0
+    if (entry.isSettled) return
+    this.#ports.emit(frame)
+    if (frame.reason === 'stale') this.#ports.emit({ kind: 'reconnect' })
   }
 
   /** The relay asks once for each message that it dropped. One answer resends them all. */
@@ -126,18 +163,33 @@ export class Outbox {
     if (entry === undefined) return
     entry.holders.add(neighbour)
     const { settings, neighbours } = this.#ports
-    const isOut = entry.isSpread || entry.state === 'onLinks'
-    if (isOut && entry.holders.size >= Math.min(settings.confirmations, neighbours.size)) this.#settle(entry)
+    // Subscribers count, not neighbours: a publisher with one link must not take one confirmation for all.
+    const present = this.#others - this.#unlinked.filter((tab) => !neighbours.has(tab)).length
+    const isConfirmed =
+      entry.state === 'onLinks'
+        ? this.#isHeldByAll(entry)
+        : entry.isSpread && entry.holders.size >= Math.min(settings.confirmations, present)
+    if (isConfirmed) this.#settle(entry)
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) return
-    this.wakeAtMs = NEVER
-    for (const [id, entry] of this.#entries) {
-      const dueAtMs = entry.dueAtMs <= nowMs ? this.#tryNext(entry, nowMs) : entry.dueAtMs
-      if (dueAtMs === undefined) this.#entries.delete(id)
-      else this.#schedule(entry, dueAtMs)
+    if (nowMs >= this.#entriesDueAtMs) {
+      this.#entriesDueAtMs = NEVER
+      for (const entry of this.#entries.values()) {
+        const dueAtMs = entry.dueAtMs <= nowMs ? this.#tryNext(entry, nowMs) : entry.dueAtMs
+        if (dueAtMs === undefined) this.#end(entry)
+        else this.#schedule(entry, dueAtMs)
+      }
     }
+    if (!this.#needsMarker || nowMs < this.#markerAtMs) return
+    this.#markerAtMs = nowMs + MARKER_EVERY_MS
+    this.#ports.emit({ kind: 'publishMarker' })
+  }
+
+  #end({ message, number, state, isSettled }: Entry): void {
+    this.#entries.delete(message.id)
+    if (isSettled && state === 'onLinks') this.#linkOnly = Math.max(this.#linkOnly, number)
+    if (isSettled && state === 'atRelay') this.#doubtful = Math.max(this.#doubtful, number)
   }
 
   /** Returns when the entry is due again, or undefined if it has ended. */
@@ -153,7 +205,7 @@ export class Outbox {
     }
     const isUnheard = holders.size === 0 && [...neighbours.values()].some(({ isCarrier }) => isCarrier)
     if (state === 'atRelay' || isUnheard) this.#spread(entry)
-    // A neighbour that did not answer may have left since.
+    // Confirmations from before the message was spread count too, and a subscriber may have left since.
     for (const holder of holders) this.heldBy(entry.message.id, holder)
     if (state === 'atRelay') return entry.isSettled ? entry.expiresAtMs : nowMs + settings.relayTimeoutMs
     const endsAtMs = entry.expiresAtMs - RELAYED_AGE_MAX_MS + RESENT_MS
@@ -163,6 +215,7 @@ export class Outbox {
   #add(message: TopicMessage, nowMs: number): Entry {
     const entry: Entry = {
       message,
+      number: ++this.#published,
       expiresAtMs: nowMs + RELAYED_AGE_MAX_MS,
       holders: new Set(),
       state: 'atRelay',
@@ -175,6 +228,7 @@ export class Outbox {
   }
 
   #linksSuffice({ session }: TopicMessage, nowMs: number): boolean {
+    if (this.#needsMarker) return false
     const isListed = this.isConnected && this.#tabs.length > 0 && nowMs >= this.#relayNeededUntilMs
     // The first message of a speaker takes the relay, which decides whether it may publish.
     const isAllowed = session === this.#accepted
@@ -233,6 +287,6 @@ export class Outbox {
 
   #schedule(entry: Entry, dueAtMs: number): void {
     entry.dueAtMs = dueAtMs
-    this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
+    this.#entriesDueAtMs = Math.min(this.#entriesDueAtMs, dueAtMs)
   }
 }

@@ -17,8 +17,8 @@ export interface Arrival {
 interface Held {
   readonly arrivals: Arrival[]
   readonly sinceMs: number
-  /** True if the relay was asked for the speaker, or has sent it. */
-  isAtRelay: boolean
+  /** When the relay was last asked for the speaker, or sent it. */
+  askedAtMs?: number
 }
 
 export class Speakers {
@@ -42,7 +42,7 @@ export class Speakers {
   received(from: string, speaker: Speaker, nowMs: number): void {
     const known = this.#known.get(speaker.session)
     if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, speaker.bytes))) return
-    if (from === RELAY) this.#heldFor(speaker.session, nowMs).isAtRelay = true
+    if (from === RELAY) this.#heldFor(speaker.session, nowMs).askedAtMs = nowMs
     this.#emit({ kind: 'check', from, speaker })
   }
 
@@ -64,15 +64,16 @@ export class Speakers {
     this.#heldCost.set(from, cost)
     held.arrivals.push(arrival)
     if (from !== RELAY) return this.#wants.announced(session, from, nowMs)
-    if (held.isAtRelay) return
-    held.isAtRelay = true
+    if (held.askedAtMs !== undefined && nowMs < held.askedAtMs + HELD.askAgainMs) return
+    held.askedAtMs = nowMs
     this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantSpeaker', session }] })
   }
 
   /** A new socket knows nothing of the requests on the old one. */
   askRelayAgain(): void {
-    for (const [session, { isAtRelay }] of this.#held)
-      if (isAtRelay) this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantSpeaker', session }] })
+    for (const [session, { askedAtMs }] of this.#held)
+      if (askedAtMs !== undefined)
+        this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantSpeaker', session }] })
   }
 
   #heldFor(session: string, nowMs: number): Held {
@@ -80,7 +81,7 @@ export class Speakers {
       if (nowMs - sinceMs < HELD.ms) break
       this.#release(oldest)
     }
-    const held = this.#held.get(session) ?? { arrivals: [], sinceMs: nowMs, isAtRelay: false }
+    const held = this.#held.get(session) ?? { arrivals: [], sinceMs: nowMs }
     this.#held.set(session, held)
     return held
   }

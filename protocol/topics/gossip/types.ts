@@ -1,4 +1,4 @@
-// The inputs and effects of the gossip machine. All its times are the edge's.
+// The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { Speaker, TopicMessage } from '../message.ts'
@@ -16,14 +16,21 @@ export interface Check {
   readonly isUnrelayed?: boolean
 }
 
-/** `invalid`: signed correctly, but not for the application. Its carrier is not blamed. */
-export type Verdict = 'valid' | 'invalid' | 'forged'
+/**
+ * `invalid`: signed correctly, but not for the application. Its carrier is not blamed.
+ * `marker`: a valid message without a value, which only names its predecessor.
+ */
+export type Verdict = 'valid' | 'marker' | 'invalid' | 'forged'
 
 export type GossipInput =
   | { readonly kind: 'frames'; readonly from: string; readonly frames: readonly TopicFrame[] }
   | { readonly kind: 'linked'; readonly neighbour: string; readonly peer: string }
   | { readonly kind: 'unlinked'; readonly neighbour: string }
   | { readonly kind: 'relayLost' }
+  /** The relay answered the ping that we sent at this time. */
+  | { readonly kind: 'pong'; readonly pingedAtMs: number }
+  /** The client has switched to another edge. */
+  | { readonly kind: 'moved' }
   /** A light peer carries no messages for others. */
   | { readonly kind: 'carrier'; readonly isCarrier: boolean }
   | { readonly kind: 'publish'; readonly speaker: Speaker; readonly message: TopicMessage }
@@ -45,7 +52,11 @@ export type GossipEffect =
       readonly message: TopicMessage
       readonly from: string
     }
-  /** The relay took our message, or enough neighbours have it. */
+  /** Messages may have been lost to us. */
+  | { readonly kind: 'missed' }
+  /** Asks the host to publish a marker, so that subscribers notice if they lack our last message. */
+  | { readonly kind: 'publishMarker' }
+  /** The relay took our message, or enough subscribers have it. */
   | { readonly kind: 'sent'; readonly id: string }
   | {
       readonly kind: 'refused'

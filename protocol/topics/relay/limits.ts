@@ -49,9 +49,13 @@ export const COUNT_REPEAT_MS = 60_000
 export const CALL_PAUSE_MS = 1
 /** An object calls another once more after this time, and then gives up. */
 export const RELAY_CALL_TIMEOUT_MS = 2_000
+/** After it gave up on messages, it tries this often to tell the other object that they were lost. */
+export const LOSS_NOTICE_EVERY_MS = 5_000
 
-/** Messages that an object keeps for subscribers that reconnect, and the bytes that one of them gets. */
-export const REPLAY_MAX = { messages: 256, bytes: 512 * 1_024 } as const
+/** What an object keeps for subscribers that reconnect: ten seconds of small messages at the default rate. Above: `missed`. */
+export const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
+/** The part of that which survives hibernation. A socket's attachment holds 16 KiB, of which a speaker takes up to 6.5. */
+export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /** A key that is younger is sent to all subscribers before its first message. Subscribers ask for older ones. */
 export const NEW_SPEAKER_MS = 10_000
 /** The rate of a socket's frames. An honest client stays below it, even if it resends a burst. Above: `flooding`. */

@@ -4,6 +4,8 @@
 // 2. A publisher gets its own message back as the acknowledgement.
 // 3. An idle object sends at once. A busy one pauses between writes, and batches what comes meanwhile.
 // 4. No message is stored. Only the shape of the tree is.
+// 5. A subscriber gets every reliable message or the frame `missed`: after a replay that does not cover its absence, when it
+//    reads too slowly, and when a call between objects has failed.
 
 import type { Machine } from '../../core/machine-interface.ts'
 import { take } from '../../core/rate-limit/token-bucket.ts'
@@ -16,7 +18,6 @@ import {
   costOf,
   RELAYED_AGE_MAX_MS,
   RELAYED_AHEAD_MAX_MS,
-  REPLAY_MS,
   SMALL_TOPIC_BELOW,
   SPEAKER_LIFETIME_MS,
 } from '../limits.ts'
@@ -24,17 +25,22 @@ import { rememberSpeaker, SPEAKER_BYTES, type Speaker, type TopicMessage, timeOf
 import {
   CALL_PAUSE_MS,
   FRAME_COST,
+  HIBERNATED_LOG_BYTES_MAX,
+  LOSS_NOTICE_EVERY_MS,
   NEW_SPEAKER_MS,
-  REPLAY_MAX,
   type RelaySettings,
   SOCKET_RATE,
 } from './limits.ts'
+import { ReplayLog } from './replay-log.ts'
 import { Subscribers } from './subscribers.ts'
 import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 import type { Newcomer, Redirect, RelayCall, RelayEffect, RelayInput, Subscriber } from './types.ts'
 
+const NEVER = Number.POSITIVE_INFINITY
+
 export interface RelayOptions<Socket> {
   readonly node: string
+  readonly nowMs: number
   readonly settings: RelaySettings
   /** Returns the bytes that wait to be written to a socket. */
   readonly unreadBytes: (socket: Socket) => number
@@ -64,7 +70,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #subscribers: Subscribers<Socket>
   readonly #rate: FairRate
   readonly #speakers = new Map<string, KnownSpeaker>()
-  readonly #recent = new Map<string, { readonly message: TopicMessage; readonly atMs: number }>()
+  readonly #log = new ReplayLog(NEVER)
+  /** The socket whose attachment carries the log, and whether that copy is out of date. */
+  #logKeeper: Socket | undefined
+  #hasLogChanged = false
+  /** Children that need our log. */
+  readonly #newChildren = new Set<string>()
+  /** Objects that have lost messages and do not know it yet, each with the time of the next attempt to tell it. */
+  readonly #lossNotices = new Map<string, number>()
   #queue: Queued[] = []
   #pausedUntilMs = 0
   #toldSize: number | undefined
@@ -72,7 +85,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #hasChanged = false
   #effects: RelayEffect<Socket>[] = []
 
-  constructor({ node, settings, unreadBytes, subscribers = [], stored }: RelayOptions<Socket>) {
+  constructor({ node, nowMs, settings, unreadBytes, subscribers = [], stored }: RelayOptions<Socket>) {
     const perSecond = settings.TOPIC_MESSAGES_PER_SECOND
     this.#settings = settings
     this.#rate = new FairRate({ perSecond, burst: 2 * perSecond })
@@ -80,8 +93,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
       if (subscriber.speaker !== undefined) this.#learn(subscriber.speaker).isHeard = true
+      if (subscriber.log === undefined) continue
+      this.#log.restore(subscriber.log)
+      this.#logKeeper = socket
     }
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
+    this.#updateCompleteness(nowMs)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -89,7 +106,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#queue.length > 0 ? this.#pausedUntilMs : undefined
+    if (this.#queue.length > 0) return this.#pausedUntilMs
+    return this.#lossNotices.size > 0 ? Math.min(...this.#lossNotices.values()) : undefined
   }
 
   /** Returns where a newcomer must go, or undefined if it may join here. Give `wake` after a redirect. */
@@ -109,6 +127,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (node === region && !tree.regions.includes(region)) this.#sendAway(region)
     if (isFull) node ??= tree.childWithRoom()
     if (node === undefined) return undefined
+    if (tree.isEmpty(node)) this.#newChildren.add(node)
     tree.expect(node, nowMs)
     return { node, outside: tree.tallyFor(node, nowMs).size }
   }
@@ -125,9 +144,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
+    const wasEmpty = this.tree.isEmpty()
     this.#handle(input, nowMs)
     if (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs) this.#flush(input, nowMs)
     this.#countSockets()
+    if (wasEmpty !== this.tree.isEmpty())
+      this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
+    if (this.#queue.length === 0) this.#saveLog(nowMs)
     const row = this.tree.changedRow()
     if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
     const effects = this.#effects
@@ -144,7 +167,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         this.#subscribers.write(input.socket, [this.#sizeFrame()])
         return this.#sendGroups(input.socket, input.subscriber)
       case 'leave':
-        return this.#subscribers.remove(input.socket)
+        if (input.log === undefined || this.subscribers.has(input.socket))
+          return this.#subscribers.remove(input.socket)
+        this.#log.restore(input.log)
+        this.#hasLogChanged = true
+        return this.#updateCompleteness(nowMs)
       case 'frame':
         return this.#frame(input.socket, input.frame, input.maySend, nowMs)
       case 'verified':
@@ -153,9 +180,34 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'call':
         return this.#called(input.call, nowMs)
       case 'reply':
-        if (input.tally === undefined) return this.tree.callFailed(input.from)
+        if (input.tally === undefined) return this.#callFailed(input.from, input.call, nowMs)
         return this.tree.hear(input.from, input.tally, nowMs)
     }
+  }
+
+  #callFailed(node: string, { messages, hasLost }: RelayCall, nowMs: number): void {
+    this.tree.callFailed(node)
+    if (hasLost || messages.some(({ isReliable }) => isReliable))
+      this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
+  }
+
+  /** Every message passes the root, but a parent stops calling a child without subscribers. */
+  #updateCompleteness(nowMs: number): void {
+    const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
+    this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
+  }
+
+  /** Attachments outlast hibernation and are not billed. An object that is pausing cannot hibernate, so it need not save. */
+  #saveLog(nowMs: number): void {
+    const isKept = this.#logKeeper !== undefined && this.subscribers.has(this.#logKeeper)
+    if (isKept && !this.#hasLogChanged) return
+    const socket = isKept ? this.#logKeeper : this.subscribers.keys().next().value
+    if (socket === undefined) return
+    const subscriber = this.subscribers.get(socket) as Subscriber
+    subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+    this.#logKeeper = socket
+    this.#hasLogChanged = false
+    this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
   #countSockets(): void {
@@ -184,7 +236,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
       case 'resume':
-        return this.#replay(socket, Math.max(frame.sinceMs, nowMs - REPLAY_MS))
+        return this.#replay(socket, frame.sinceMs, nowMs)
       default:
         return this.#subscribers.remove(socket, 'unexpected')
     }
@@ -213,14 +265,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
     if (!maySend) return refuse('not-allowed')
-    if (this.#recent.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
+    if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
+    // The time comes first, because a closed edge does not accept the speaker of a publisher whose clock is ahead.
+    const timeMs = timeOf(id, nowMs)
+    if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS) return refuse('stale')
     const known = this.#speakers.get(session)
     if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantSpeaker', session }])
     const { speaker, isHeard } = known
-    const timeMs = timeOf(id, nowMs)
     const lifeMs = speaker.expiresAtMs - timeMs
-    const isTimely = timeMs >= nowMs - RELAYED_AGE_MAX_MS && timeMs <= nowMs + RELAYED_AHEAD_MAX_MS
-    if (!isTimely || lifeMs < 0 || lifeMs > SPEAKER_LIFETIME_MS) return refuse('stale')
+    if (lifeMs < 0 || lifeMs > SPEAKER_LIFETIME_MS) return refuse('stale')
     // A neighbour's flood must not make the subscriber that hands it over look busy.
     const sender = speaker.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
     const waitMs = this.#rate.take(sender, costOf(message) + (isHeard ? 0 : costOf(speaker)), nowMs)
@@ -249,17 +302,30 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.tree.hear(call.from, call, nowMs)
     if (call.mustMerge && this.tree.objects === 1) this.#sendAway()
     const speakers = new Map(call.speakers.map((speaker) => [speaker.session, this.#learn(speaker)]))
+    if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
       this.#rate.count(costOf(message), nowMs)
       this.#enqueue(message, speakers.get(message.session) as KnownSpeaker, call, nowMs)
     }
+    // The log comes last. It contains the messages of this call, which would otherwise count as duplicates.
+    if (call.log === undefined) return
+    if (this.tree.isEmpty()) this.#log.completeSinceMs = NEVER
+    this.#log.restore(call.log)
+    this.#hasLogChanged = true
+  }
+
+  /** Tells everyone who would have got the lost messages through this object. */
+  #lost({ from, regions }: RelayCall, nowMs: number): void {
+    this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
+    this.#hasLogChanged = true
+    this.#subscribers.writeAll([{ kind: 'missed' }])
+    for (const node of this.tree.nextHops(from, regions)) this.#lossNotices.set(node, nowMs)
   }
 
   #enqueue(message: TopicMessage, known: KnownSpeaker, call: Queued['call'], nowMs: number): void {
-    if (this.#recent.has(message.id)) return
-    this.#recent.set(message.id, { message, atMs: nowMs })
-    if (this.#recent.size > REPLAY_MAX.messages)
-      this.#recent.delete(this.#recent.keys().next().value as string)
+    if (this.#log.has(message.id)) return
+    this.#log.add(message, nowMs)
+    this.#hasLogChanged ||= message.isReliable
     this.#queue.push({ message, known, call })
     this.messages++
   }
@@ -299,11 +365,26 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
     for (const node of hasFailed ? [] : this.tree.outdated(nowMs))
       if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) batches.set(node, [])
+    for (const [node, atMs] of this.#lossNotices)
+      if (atMs <= nowMs && !batches.has(node)) batches.set(node, [])
+    for (const node of this.#newChildren) if (!batches.has(node)) batches.set(node, [])
     for (const [to, batch] of batches) {
       const messages = batch.map(({ message }) => message)
-      const speakers = [...new Set(batch.map(({ known }) => known.speaker))]
-      const mustMerge = messages.length > 0 && to === this.tree.childToMerge(nowMs)
-      const call = { ...this.tree.tallyFor(to, nowMs), from: this.tree.node, messages, speakers, mustMerge }
+      const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
+      const needed = log === undefined ? [] : this.#log.since(0, nowMs)
+      const speakers = new Set([
+        ...needed.flatMap(({ session }) => this.#speakers.get(session)?.speaker ?? []),
+        ...batch.map(({ known }) => known.speaker),
+      ])
+      const call = {
+        ...this.tree.tallyFor(to, nowMs),
+        from: this.tree.node,
+        messages,
+        speakers: [...speakers],
+        mustMerge: messages.length > 0 && to === this.tree.childToMerge(nowMs),
+        hasLost: this.#lossNotices.delete(to),
+        log,
+      }
       this.#effects.push({ kind: 'call', to, call })
     }
     return batches.size
@@ -319,14 +400,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.size) })
   }
 
-  #replay(socket: Socket, sinceMs: number): void {
-    const frames: TopicFrame[] = []
-    let bytes = 0
-    for (const { message, atMs } of [...this.#recent.values()].reverse()) {
-      bytes += message.bytes.length
-      if (atMs < sinceMs || bytes > REPLAY_MAX.bytes) break
-      if (message.isReliable) frames.unshift({ kind: 'message', message })
-    }
-    this.#subscribers.write(socket, frames)
+  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
+    const frames = this.#log
+      .since(sinceMs, nowMs)
+      .map((message): TopicFrame => ({ kind: 'message', message }))
+    if (!this.#log.covers(sinceMs, nowMs)) frames.push({ kind: 'missed' })
+    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
   }
 }

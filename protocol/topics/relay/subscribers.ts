@@ -52,7 +52,7 @@ export class Subscribers<Socket> {
     if (this.all.has(socket) && frames.length > 0) this.#emit({ kind: 'write', sockets: [socket], frames })
   }
 
-  /** Slow readers get no `low` and no unreliable messages. */
+  /** Slow readers get no `low` and no unreliable messages. They are told if that costs them a reliable one. */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
     for (const socket of isDue ? this.all.keys() : this.#slow) this.#check(socket)
@@ -63,6 +63,12 @@ export class Subscribers<Socket> {
     const needed = frames.filter(
       (frame) => frame.kind !== 'message' || (frame.message.isReliable && frame.message.priority !== 'low'),
     )
+    if (
+      frames.some(
+        (frame) => frame.kind === 'message' && frame.message.isReliable && frame.message.priority === 'low',
+      )
+    )
+      needed.push({ kind: 'missed' })
     if (needed.length > 0) this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
   }
 

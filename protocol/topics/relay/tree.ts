@@ -172,6 +172,11 @@ export class Tree {
     return undefined
   }
 
+  /** Returns true if nobody subscribes at or below this object, or this child of it. Messages may then bypass it. */
+  isEmpty(node = this.node): boolean {
+    return (node === this.node ? this.#inside : (this.#children.get(node)?.size ?? 0)) === 0
+  }
+
   /** Counts a newcomer that we send to a child, so that messages go there at once. */
   expect(node: string, nowMs: number): void {
     const { size = 0, objects = 1 } = this.#children.get(node) ?? {}

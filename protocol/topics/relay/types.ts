@@ -4,6 +4,7 @@ import type { Region } from '../../core/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { Speaker, TopicMessage } from '../message.ts'
+import type { LogSnapshot } from './replay-log.ts'
 import type { StoredTree, Tally } from './tree.ts'
 
 /** A subscriber that the Worker has admitted. */
@@ -35,6 +36,8 @@ export interface Subscriber {
   paidUntilMs: number
   /** Its own verified speaker, so that the object knows it after hibernation. */
   speaker?: Speaker
+  /** One socket of each object carries the newest part of the replay log through hibernation. */
+  log?: LogSnapshot
 }
 
 /** A call from one relay object to another. */
@@ -45,6 +48,10 @@ export interface RelayCall extends Tally {
   readonly speakers: readonly Speaker[]
   /** The caller has room for all subscribers of this child. */
   readonly mustMerge?: boolean
+  /** For a child that gets its first subscriber, who may be reconnecting: the caller's replay log. */
+  readonly log?: LogSnapshot | undefined
+  /** Earlier messages did not reach the called object, nor those that it passes messages on to. */
+  readonly hasLost?: boolean
 }
 
 export type RelayInput<Socket> =
@@ -54,7 +61,8 @@ export type RelayInput<Socket> =
       readonly subscriber: Subscriber
       readonly outside?: number | undefined
     }
-  | { readonly kind: 'leave'; readonly socket: Socket }
+  /** `log` is from the socket's attachment. */
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly log?: LogSnapshot | undefined }
   | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
   /** Answers `verify`. The host gives no further frame of that socket before it. */
   | {
@@ -65,7 +73,12 @@ export type RelayInput<Socket> =
     }
   | { readonly kind: 'call'; readonly call: RelayCall }
   /** `tally` is undefined if the call failed twice. */
-  | { readonly kind: 'reply'; readonly from: string; readonly tally: Tally | undefined }
+  | {
+      readonly kind: 'reply'
+      readonly from: string
+      readonly call: RelayCall
+      readonly tally: Tally | undefined
+    }
   | { readonly kind: 'wake' }
 
 export type RelayEffect<Socket> =

@@ -9,6 +9,7 @@ import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
 import { type GossipEffect, type GossipInput, RELAY } from '../../../protocol/topics/gossip/types.ts'
+import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
 import { ID_BYTES, type Speaker, type TopicMessage } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Place } from '../../sim/latency.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toySpeaker } from '../toy-messages.ts'
@@ -59,6 +60,10 @@ export class SimPeer implements RelayClient {
   object: RelayObject | undefined
   /** The socket stays open, and nothing passes. */
   isRelaySilent = false
+  /** Attempts to reconnect fail. */
+  isOffline = false
+  /** When the application was last told that it may have missed messages. */
+  toldAtMs: number | undefined
   hasLeft = false
   size = 0
   readonly #world: PeerWorld
@@ -66,6 +71,7 @@ export class SimPeer implements RelayClient {
   readonly #topologyAlarm: WheelAlarm
   #speaker: Speaker | undefined
   #lastTimeMs = 0
+  #previousId: string | undefined
   #lineFreeAtMs = 0
 
   constructor(world: PeerWorld, number: number, traits: PeerTraits) {
@@ -92,6 +98,10 @@ export class SimPeer implements RelayClient {
     this.topology = new Topology({ self: this.member, settings: DEFAULTS, random })
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.give({ kind: 'wake' }))
     this.#topologyAlarm = new WheelAlarm(wheel, () => this.giveTopology({ kind: 'wake' }))
+    wheel.every(TOPIC_PING_MS, () => {
+      if (this.object !== undefined && !this.isRelaySilent)
+        this.give({ kind: 'pong', pingedAtMs: wheel.nowMs })
+    })
     if (isPhone) this.give({ kind: 'carrier', isCarrier: false })
   }
 
@@ -101,6 +111,15 @@ export class SimPeer implements RelayClient {
     this.#speaker ??= toySpeaker(this.number, nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
     return { speaker: this.#speaker, message: toyMessage(this.#speaker, this.#lastTimeMs, options) }
+  }
+
+  /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */
+  publish(options?: ToyOptions, signed?: (id: string) => void): string {
+    const { speaker, message } = this.sign({ ...options, previousId: this.#previousId })
+    if (message.isReliable) this.#previousId = message.id
+    signed?.(message.id)
+    this.give({ kind: 'publish', speaker, message })
+    return message.id
   }
 
   fromRelay(frames: readonly TopicFrame[]): void {
@@ -154,7 +173,8 @@ export class SimPeer implements RelayClient {
   #reconnect(withinMs: number): void {
     const { wheel, relays, random } = this.#world
     wheel.after(random() * withinMs, () => {
-      if (!this.hasLeft && !relays.join(this)) this.#reconnect(Math.min(RECONNECT_MAX_MS, 2 * withinMs))
+      if (!this.hasLeft && (this.isOffline || !relays.join(this)))
+        this.#reconnect(Math.min(RECONNECT_MAX_MS, 2 * withinMs))
     })
   }
 
@@ -171,6 +191,11 @@ export class SimPeer implements RelayClient {
         })
       case 'deliver':
         return this.#world.delivered(this, effect.message, effect.from)
+      case 'missed':
+        this.toldAtMs = this.#world.wheel.nowMs
+        return
+      case 'publishMarker':
+        return void this.publish()
       case 'sent':
       case 'refused':
         return this.#world.answered(this, effect)

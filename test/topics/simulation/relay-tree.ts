@@ -90,6 +90,7 @@ export class RelayObject {
   readonly #alarm: WheelAlarm
   /** When the last write has left. A later one must not overtake it. */
   #writtenAtMs = 0
+  #calls = 0
 
   constructor(tree: RelayTree, node: string, place: Place) {
     this.#tree = tree
@@ -97,6 +98,11 @@ export class RelayObject {
     this.place = place
     this.#alarm = new WheelAlarm(tree.wheel, () => this.give({ kind: 'wake' }))
     this.machine = this.#start([])
+  }
+
+  /** True if the object has no timer and awaits no reply. */
+  get isIdle(): boolean {
+    return this.machine.wakeAtMs === undefined && this.#calls === 0
   }
 
   /** Loses memory and sockets, and keeps the row. */
@@ -117,6 +123,7 @@ export class RelayObject {
   }
 
   give(input: RelayInput<RelayClient>): void {
+    if (input.kind === 'reply') this.#calls--
     for (const effect of this.machine.receive(input, this.#tree.wheel.nowMs)) this.#perform(effect)
     this.#alarm.set(this.machine.wakeAtMs)
   }
@@ -141,11 +148,18 @@ export class RelayObject {
     )
     return new Relay({
       node: this.#node,
+      nowMs: this.#tree.wheel.nowMs,
       settings,
       unreadBytes: () => 0,
       subscribers,
       stored: this.stored,
     })
+  }
+
+  /** The client's connection is reset. */
+  reset(client: RelayClient): void {
+    this.#close(client)
+    this.give({ kind: 'leave', socket: client })
   }
 
   #close(client: RelayClient): void {
@@ -159,8 +173,7 @@ export class RelayObject {
         return this.write(effect.sockets, effect.frames)
       case 'verify':
         if (!isForged(effect.message)) return this.give({ ...effect, kind: 'verified' })
-        this.#close(effect.socket)
-        return this.give({ kind: 'leave', socket: effect.socket })
+        return this.reset(effect.socket)
       case 'sendGroups':
         return effect.socket.gotGroups(effect.count)
       case 'call':
@@ -177,15 +190,16 @@ export class RelayObject {
     const tree = this.#tree
     const { wheel } = tree
     const other = tree.objectOf(to)
+    this.#calls++
     const wayMs = CALL_MS + oneWayMs(this.place, other.place)
     wheel.after(wayMs, () => {
       if (other.isUnreachable || !tree.isUp)
         return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () =>
-          this.give({ kind: 'reply', from: to, tally: undefined }),
+          this.give({ kind: 'reply', from: to, call, tally: undefined }),
         )
       other.give({ kind: 'call', call })
       const tally = other.machine.replyTo(call, wheel.nowMs)
-      wheel.after(wayMs, () => this.give({ kind: 'reply', from: to, tally }))
+      wheel.after(wayMs, () => this.give({ kind: 'reply', from: to, call, tally }))
     })
   }
 }

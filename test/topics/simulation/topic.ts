@@ -124,18 +124,9 @@ export class SimTopic implements PeerWorld {
   }
 
   publish(from: SimPeer, options?: ToyOptions): string {
-    const signed = from.sign(options)
     const before = this.all.length
-    const { id } = signed.message
-    this.#published.set(id, {
-      from,
-      atMs: this.wheel.nowMs,
-      before,
-      copies: new Uint8Array(before),
-      state: 'waiting',
-    })
-    from.give({ kind: 'publish', ...signed })
-    return id
+    const published = { from, atMs: this.wheel.nowMs, before, copies: new Uint8Array(before) }
+    return from.publish(options, (id) => this.#published.set(id, { ...published, state: 'waiting' }))
   }
 
   /** The speakers take turns, one message each second. */
@@ -150,18 +141,23 @@ export class SimTopic implements PeerWorld {
     return this.#published.get(id)?.state
   }
 
-  /** Waits for late messages, and returns the figures of all that were published since the last report. */
+  /**
+   * Waits for late messages, and returns the metrics of all that were published since the last report. `told` counts the subscribers
+   * that got the event `missed`, and `silent` the confirmed messages that a subscriber missed without being told afterwards.
+   */
   report(waitMs = 8_000) {
     this.wheel.run(waitMs)
-    const counts = { messages: 0, unconfirmed: 0, refused: 0, expected: 0, missed: 0, doubled: 0 }
+    const counts = { messages: 0, unconfirmed: 0, refused: 0, expected: 0, missed: 0, silent: 0, doubled: 0 }
     const { honest } = this
-    for (const { from, before, copies, state } of this.#published.values()) {
+    const told = honest.filter(({ toldAtMs }) => toldAtMs !== undefined).length
+    for (const { from, atMs, before, copies, state } of this.#published.values()) {
       counts[state === 'refused' ? 'refused' : 'messages']++
       if (state === 'waiting') counts.unconfirmed++
       for (const peer of state === 'refused' ? [] : honest) {
         if (peer === from || peer.number >= before) continue
         counts.expected++
         if (copies[peer.number] === 0) counts.missed++
+        if (copies[peer.number] === 0 && state === 'sent' && (peer.toldAtMs ?? 0) < atMs) counts.silent++
         if ((copies[peer.number] as number) > 1) counts.doubled++
       }
     }
@@ -173,11 +169,12 @@ export class SimTopic implements PeerWorld {
     const ratio = Math.round((100 * p99) / percentile(this.#direct, 0.99)) / 100
     const perDelivery = (bytes: number) => Math.round(bytes / Math.max(1, counts.expected))
     const linkBytes = { bodies: perDelivery(this.bytes.bodies), other: perDelivery(this.bytes.other) }
+    for (const peer of this.all) peer.toldAtMs = undefined
     this.#published = new Map()
     this.#latencies.fill(0)
     this.#direct.fill(0)
     Object.assign(this.bytes, { bodies: 0, other: 0 })
-    return { ...counts, p50, p99, max, ratio, linkBytes }
+    return { ...counts, told, p50, p99, max, ratio, linkBytes }
   }
 
   canLink(a: SimPeer, b: SimPeer): boolean {

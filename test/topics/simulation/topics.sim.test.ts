@@ -6,10 +6,12 @@ import { SimTopic } from './topic.ts'
 
 const seed = 1
 const COMPLETE = { missed: 0, doubled: 0, unconfirmed: 0, refused: 0 }
+/** Nobody was told of a loss either. */
+const CALM = { ...COMPLETE, told: 0 }
 
 it('tree: brings each message once, nearly as fast as direct lines', () => {
   const result = withTree({ size: 300, seed, hasLinks: false }, 20)
-  expect(result).toMatchObject({ ...COMPLETE, objects: 6 })
+  expect(result).toMatchObject({ ...CALM, objects: 6 })
   expect(result.ratio).toBeLessThanOrEqual(1.15)
 })
 
@@ -36,7 +38,7 @@ it('silent relay: ids reveal it, and later messages come as bodies', () => {
 
 it('churn: subscribers that stay miss nothing, with the edge and without it', () => {
   const { withEdge, withoutEdge } = churn({ size: 80, seed }, 0.005, 10)
-  expect([withEdge, withoutEdge]).toMatchObject([COMPLETE, COMPLETE])
+  expect([withEdge, withoutEdge]).toMatchObject([CALM, CALM])
 })
 
 it.each([1, 10])(
@@ -52,7 +54,7 @@ it('small topic: messages take the links, and the relay gets none', () => {
   const speakers = warmSpeakers(topic, 1)
   const { machine } = topic.relays.objectOf('')
   topic.talk(speakers, 5)
-  expect(topic.report()).toMatchObject({ ...COMPLETE, expected: 10 })
+  expect(topic.report()).toMatchObject({ ...CALM, expected: 10 })
   expect(machine.messages).toBe(1)
 })
 
@@ -62,7 +64,7 @@ it('small topic: a newcomer without links gets a message that was sent as it joi
   topic.canLink = () => false
   topic.join()
   topic.talk(speakers, 2)
-  expect(topic.report()).toMatchObject({ ...COMPLETE, expected: 6 })
+  expect(topic.report()).toMatchObject({ ...CALM, expected: 6 })
 })
 
 it('silent dropper: is replaced although the relay brings everything, also by phones', () => {
@@ -118,7 +120,7 @@ it('tree: merges its objects after most subscribers have left, and the others mi
   topic.wheel.run(15_000)
   const before = objects()
   topic.talk(speakers, 15)
-  expect(topic.report()).toMatchObject(COMPLETE)
+  expect(topic.report()).toMatchObject(CALM)
   expect(before).toBeGreaterThan(12)
   expect(objects()).toBeLessThanOrEqual(8)
 })

@@ -1,0 +1,126 @@
+// Decides when a subscriber must tell its application that messages may have been lost. It has two kinds of evidence.
+//
+// The relay vouches for a period. A socket delivers in order, so each message or pong on it proves that we have everything
+// the relay wrote before. After a reconnect we ask for a replay from that point, and the relay says `missed` if its log does not
+// reach back that far. It also says so when it withholds a message from us, or learns that another relay object failed to reach it.
+//
+// Publishers vouch for single messages. Each message names the previous one of its tab, which reveals a gap whatever path the
+// messages took. We give the relay and the neighbours some time to fill a gap before we report it.
+//
+// Parameters called `edgeMs` and the fields that are marked so are times on the edge's clock. All others are on our own.
+
+import { REPLAY_MS } from '../limits.ts'
+import { CLOCK_ERROR_MS, MISSED_EVERY_MS, MISSING_IDS_MAX, REPAIR_MS } from './limits.ts'
+import { type Emit, NEVER, RELAY } from './types.ts'
+
+/** An honest publisher's messages are dated at most this far ahead. One from just before we subscribed is not a gap. */
+const DATED_AHEAD_MS = 1_000
+
+export class Continuity {
+  readonly #emit: Emit
+  #relay: 'lost' | 'replaying' | 'live' = 'lost'
+  #liveAtMs = NEVER
+  /** Edge time. Earlier messages are from before the subscription, or their loss has been reported. */
+  #owedSinceMs = NEVER
+  /** Edge time of the latest welcome. */
+  #welcomedAtMs = NEVER
+  /** Edge time up to which we have all that the relay wrote, as messages prove it and as pongs do. */
+  #relayedUpToMs = -NEVER
+  #pingedAtMs = -NEVER
+  #hasMoved = false
+  /** Messages that exist and that we lack, with the time we learned of each. The oldest first. */
+  readonly #missing = new Map<string, number>()
+  #reportAtMs = NEVER
+  #reportedAtMs = -NEVER
+
+  constructor(emit: Emit) {
+    this.#emit = emit
+  }
+
+  /** True while the relay's socket is open and its replay has ended. */
+  get isLive(): boolean {
+    return this.#relay === 'live'
+  }
+
+  get wakeAtMs(): number {
+    if (this.#missing.size === 0) return this.#reportAtMs
+    const noticedAtMs = this.#missing.values().next().value as number
+    // While the relay is away, its replay can still fill the gap.
+    const repairedByMs = this.isLive ? Math.max(noticedAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
+    return Math.min(this.#reportAtMs, repairedByMs, noticedAtMs + REPLAY_MS)
+  }
+
+  /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
+  welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
+    this.#welcomedAtMs = edgeMs
+    if (this.#owedSinceMs === NEVER) {
+      this.#owedSinceMs = edgeMs
+      this.#hasMoved = false
+      return this.replayed(nowMs)
+    }
+    // If our clock has jumped ahead, the last ping may have been dated too late.
+    this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
+    this.#pingedAtMs = -NEVER
+    this.#relay = 'replaying'
+    // The margin allows for a different relay object, which may have had a message before our old one did.
+    const sinceMs = Math.floor(Math.max(this.#owedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
+    this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
+    if (this.#hasMoved) this.lost(nowMs)
+    this.#hasMoved = false
+  }
+
+  replayed(nowMs: number): void {
+    this.#relay = 'live'
+    this.#liveAtMs = nowMs
+    this.#relayedUpToMs = this.#welcomedAtMs
+  }
+
+  /** The socket is gone, or we have discarded one of its messages and need it replayed. */
+  interrupted(): void {
+    this.#relay = 'lost'
+  }
+
+  /** The next relay belongs to another edge, which cannot know what the old one relayed. */
+  moved(): void {
+    this.#hasMoved = true
+  }
+
+  /** The relay brought a message that was sent at this time. */
+  relayed(edgeMs: number): void {
+    if (this.isLive) this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
+  }
+
+  /** The relay answered a ping that we sent at this time. */
+  pinged(edgeMs: number): void {
+    if (this.isLive) this.#pingedAtMs = edgeMs
+  }
+
+  /** A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. */
+  skipped(id: string, edgeMs: number, nowMs: number): void {
+    if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
+  }
+
+  /** Reports a loss unless the message is found in time. */
+  expect(id: string, nowMs: number): void {
+    if (this.#missing.size >= MISSING_IDS_MAX) this.lost(nowMs)
+    else if (!this.#missing.has(id)) this.#missing.set(id, nowMs)
+  }
+
+  found(id: string): void {
+    this.#missing.delete(id)
+  }
+
+  lost(nowMs: number): void {
+    if (this.#relay === 'replaying') this.#owedSinceMs = this.#welcomedAtMs
+    this.#reportAtMs = Math.min(this.#reportAtMs, Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS))
+  }
+
+  wake(nowMs: number): void {
+    if (nowMs < this.wakeAtMs) return
+    // One report stands for every loss that is known so far.
+    this.#missing.clear()
+    this.#reportAtMs = NEVER
+    this.#reportedAtMs = nowMs
+    this.#emit({ kind: 'missed' })
+  }
+}

@@ -1,0 +1,93 @@
+// The recent messages of a relay object, for subscribers that reconnect. The log also knows since when it is complete, so
+// that the object can tell a subscriber whether a replay covers its whole absence.
+//
+// The log lives in memory, because a storage write for each message would cost more than relaying it. It outlives that memory
+// as a snapshot: a small one on a socket's attachment survives hibernation, and a full one starts off a new child object.
+
+import { Reader, Writer } from '../../core/wire/bytes.ts'
+import { REPLAY_MS } from '../limits.ts'
+import { parseMessage, type TopicMessage } from '../message.ts'
+import { REPLAY_MAX } from './limits.ts'
+
+export interface LogSnapshot {
+  readonly completeSinceMs: number
+  /** For each message: arrival time 8, length 2, message. */
+  readonly bytes: Uint8Array
+}
+
+interface Entry {
+  readonly message: TopicMessage
+  readonly atMs: number
+}
+
+const ENTRY_HEADER_BYTES = 10
+
+export class ReplayLog {
+  /** The log holds every reliable message that has passed since this time. Infinity while messages may bypass the object. */
+  completeSinceMs: number
+  /** By message id, the oldest first. */
+  readonly #entries = new Map<string, Entry>()
+  #bytes = 0
+
+  constructor(completeSinceMs: number) {
+    this.completeSinceMs = completeSinceMs
+  }
+
+  has(id: string): boolean {
+    return this.#entries.has(id)
+  }
+
+  add(message: TopicMessage, atMs: number): void {
+    this.#entries.set(message.id, { message, atMs })
+    this.#bytes += message.bytes.length
+    for (const [id, oldest] of this.#entries) {
+      if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) break
+      this.#entries.delete(id)
+      this.#bytes -= oldest.message.bytes.length
+      if (oldest.message.isReliable) this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
+    }
+  }
+
+  /** Returns true if `since` returns every reliable message from that time on. */
+  covers(sinceMs: number, nowMs: number): boolean {
+    return sinceMs >= Math.max(this.completeSinceMs, nowMs - REPLAY_MS)
+  }
+
+  /** Returns the reliable messages that arrived at or after that time, the oldest first. */
+  since(sinceMs: number, nowMs: number): TopicMessage[] {
+    const fromMs = Math.max(sinceMs, nowMs - REPLAY_MS)
+    return [...this.#entries.values()]
+      .filter(({ message, atMs }) => message.isReliable && atMs >= fromMs)
+      .sort((a, b) => a.atMs - b.atMs)
+      .map(({ message }) => message)
+  }
+
+  /** Returns the newest reliable messages that fit into `bytesMax`. */
+  snapshot(nowMs: number, bytesMax = Number.POSITIVE_INFINITY): LogSnapshot {
+    let { completeSinceMs } = this
+    let bytes = 0
+    const kept: Entry[] = []
+    for (const entry of [...this.#entries.values()].reverse()) {
+      if (!entry.message.isReliable || entry.atMs < nowMs - REPLAY_MS) continue
+      bytes += ENTRY_HEADER_BYTES + entry.message.bytes.length
+      if (bytes <= bytesMax) kept.push(entry)
+      else completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)
+    }
+    const writer = new Writer()
+    for (const { message, atMs } of kept.reverse())
+      writer.u64(Math.floor(atMs)).u16(message.bytes.length).bytes(message.bytes)
+    // A copy, because serializing a view would include the writer's whole buffer.
+    return { completeSinceMs, bytes: writer.done().slice() }
+  }
+
+  /** Adds the messages of a snapshot, which makes the log complete as far back as the snapshot is. */
+  restore({ completeSinceMs, bytes }: LogSnapshot): void {
+    this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
+    const reader = new Reader(bytes)
+    while (reader.remaining > 0) {
+      const atMs = reader.u64()
+      const message = parseMessage(reader.bytes(reader.u16()).slice())
+      if (!this.has(message.id)) this.add(message, atMs)
+    }
+  }
+}

@@ -1,0 +1,143 @@
+// Topics never lose messages silently: a subscriber gets each confirmed message once, or is told that it may have missed some.
+// It is not told so when a replay or its neighbours have closed the gap.
+
+import { expect, it } from 'vitest'
+import { ROOT } from '../../../protocol/topics/address.ts'
+import { RELAYED_AGE_MAX_MS, REPLAY_MS } from '../../../protocol/topics/limits.ts'
+import type { SimPeer } from './peer.ts'
+import { warmSpeakers } from './scenarios.ts'
+import { SimTopic, type TopicSetup } from './topic.ts'
+
+const COMPLETE = { missed: 0, doubled: 0, told: 0, unconfirmed: 0 }
+/** Covers the longest wait between two attempts to reconnect, and then the wait for a repair. */
+const RECOVERY_MS = 30_000
+
+/** Returns a topic without links, a publisher whose key is known, and another subscriber. */
+function topicOf(setup: Partial<TopicSetup> = {}) {
+  const topic = new SimTopic({ size: 3, seed: 1, hasLinks: false, unconnectable: 0, ...setup })
+  const [ada] = warmSpeakers(topic, 1) as [SimPeer]
+  const bob = topic.all.find((peer) => peer !== ada) as SimPeer
+  return { topic, ada, bob, root: topic.relays.objectOf(ROOT) }
+}
+
+function cutOff(peer: SimPeer): void {
+  peer.isOffline = true
+  peer.object?.reset(peer)
+}
+
+it('replays an outage of 30 s in a quiet topic, although the relay has hibernated', () => {
+  const { topic, ada, bob, root } = topicOf()
+  topic.wheel.run(200_000)
+  cutOff(bob)
+  topic.talk([ada], 3)
+  topic.wheel.run(27_000)
+  root.hibernate()
+  bob.isOffline = false
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ ...COMPLETE, expected: 6 })
+})
+
+it('reports an outage that is longer than the replay', () => {
+  const { topic, ada, bob } = topicOf()
+  cutOff(bob)
+  topic.talk([ada], 1)
+  topic.wheel.run(REPLAY_MS)
+  bob.isOffline = false
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ missed: 1, silent: 0, told: 1 })
+})
+
+it.each([
+  ['the replay log', 12, () => {}],
+  ['what survives hibernation', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).hibernate()],
+  ['a restarted relay knows', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).restart()],
+])('reports a short outage with more messages than %s', (_, count, then) => {
+  const { topic, ada, bob } = topicOf()
+  cutOff(bob)
+  topic.talk([ada], count, { bodyBytes: 50_000 })
+  topic.wheel.run(10_000)
+  then(topic)
+  bob.isOffline = false
+  const { missed, silent } = topic.report(RECOVERY_MS)
+  expect(missed).toBeGreaterThan(0)
+  expect(silent).toBe(0)
+})
+
+it('reports nothing while a growing topic moves its subscribers to new relay objects', () => {
+  const { topic, ada } = topicOf({ relay: { TOPIC_SOCKETS_MAX: 10 } })
+  topic.wheel.run(100_000)
+  for (let i = 0; i < 100; i++) {
+    topic.join()
+    topic.wheel.run(200)
+    topic.publish(ada)
+    topic.wheel.run(200)
+  }
+  expect(topic.relays.objects.size).toBeGreaterThan(8)
+  expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
+})
+
+it('reports a last message that one relay object could not pass to another', () => {
+  const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
+  const unreachable = [...topic.relays.objects.values()].filter((object) => object !== ada.object)
+  for (const object of unreachable) object.isUnreachable = true
+  topic.talk([ada], 1)
+  topic.wheel.run(20_000)
+  for (const object of unreachable) object.isUnreachable = false
+  const { missed, silent, told } = topic.report(RECOVERY_MS)
+  expect(missed).toBeGreaterThan(50)
+  expect({ silent, told }).toEqual({ silent: 0, told: missed })
+})
+
+it('reports a last message that only the neighbours of its publisher have', () => {
+  const { topic, ada } = topicOf({ size: 5, hasLinks: true })
+  topic.canLink = () => false
+  topic.join()
+  topic.wheel.run(2_000)
+  for (const peer of topic.all.slice(0, 5)) cutOff(peer)
+  topic.wheel.run(1_000)
+  topic.talk([ada], 1)
+  topic.wheel.run(RELAYED_AGE_MAX_MS)
+  ada.isOffline = false
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0 })
+})
+
+it('reports a last message that took the links before its publisher heard of a newcomer', () => {
+  const { topic, ada } = topicOf({ hasLinks: true })
+  ada.isRelaySilent = true
+  topic.canLink = () => false
+  topic.join()
+  topic.wheel.run(2_000)
+  topic.talk([ada], 1)
+  topic.wheel.run(10_000)
+  ada.object?.reset(ada)
+  ada.isRelaySilent = false
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0, told: 1 })
+})
+
+it.each([1, 2, 3, 4, 5, 6])('loses nothing silently under random faults, seed %i', (seed) => {
+  const setup = {
+    size: seed % 3 === 0 ? 5 : 24,
+    seed,
+    hasLinks: seed % 2 === 0,
+    relay: { TOPIC_SOCKETS_MAX: 6 },
+  }
+  const topic = new SimTopic(setup)
+  const { draws, wheel } = topic
+  const speakers = warmSpeakers(topic, 3)
+  for (let step = 0; step < 40; step++) {
+    const peer = draws.pick(topic.all)
+    const object = draws.pick([...topic.relays.objects.values()])
+    const laterMs = draws.pick([1_000, 20_000, 100_000])
+    topic.publish(draws.pick(speakers), { bodyBytes: draws.pick([100, 100, 20_000]) })
+    wheel.run(draws.pick([1_000, 3_000, 12_000]))
+    const fault = draws.below(5)
+    if (fault === 0) object.restart()
+    else if (fault === 1 && object.isIdle) object.hibernate()
+    else if (fault === 2) {
+      object.isUnreachable = true
+      wheel.after(laterMs / 10, () => Object.assign(object, { isUnreachable: false }))
+    } else if (fault > 2) {
+      cutOff(peer)
+      wheel.after(laterMs, () => Object.assign(peer, { isOffline: false }))
+    }
+  }
+  expect(topic.report(100_000 + RECOVERY_MS)).toMatchObject({ silent: 0, doubled: 0 })
+})
