@@ -137,5 +137,7 @@ export class Actor {
     }
     await runtime.call(name, 'start', options)
     this.clients = [...this.clients, name]
+    // A fault may have begun or ended while the client was starting.
+    await runtime.call(name, 'setConditions', this.#conditions)
   }
 }

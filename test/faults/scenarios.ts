@@ -39,6 +39,29 @@ function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<vo
   )
 }
 
+/** Direct links stall and break: while the edge works, while they are all that a peer has, and together with the edge. */
+function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
+  return {
+    actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
+      name,
+      transport,
+      activities: [...MESSAGING, 'edit'],
+    })),
+    async inject(nemesis) {
+      const { random } = nemesis
+      const [offline, isolated, flaky] = random.shuffled(nemesis.actors) as [Actor, Actor, Actor]
+      const breakLinks = (actor: Actor, secondsMax: number) =>
+        nemesis.directLinks(actor, random.pick(['stalled', 'cut'] as const), random.between(0.5, secondsMax))
+      await Promise.all([
+        nemesis.network(offline, random.pick(OUTAGES), 55),
+        nemesis.wait(42).then(() => breakLinks(offline, 8)),
+        nemesis.wait(15).then(() => nemesis.isolate(isolated, random.between(20, 42))),
+        nemesis.repeat(50, 20, () => breakLinks(flaky, 10)),
+      ])
+    },
+  }
+}
+
 /** The short form, for CI: one outage beyond the grace period, and meanwhile a little of everything else. */
 export const SHORT_SCENARIO: Scenario = {
   actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
@@ -157,7 +180,11 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         (actor: Actor) => nemesis.network(actor, 'blackhole', 28),
         (actor: Actor) => nemesis.freeze(actor, 28),
         (actor: Actor) => nemesis.failTokenServer(actor, 35),
-        (actor: Actor) => Promise.all([nemesis.failTokenServer(actor, 12), nemesis.crash(actor, 2)]),
+        (actor: Actor) =>
+          Promise.all([
+            nemesis.failTokenServer(actor, 15),
+            nemesis.wait(3).then(() => nemesis.crash(actor, 1)),
+          ]),
         (actor: Actor) => nemesis.wait(10).then(() => nemesis.failTokenServer(actor, 8)),
       ])
       await forEach(nemesis.actors, (actor, index) => faults[index]!(actor))
@@ -201,24 +228,8 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       ),
   },
 
-  /** TCP and WebRTC links stall and break: alone, during an outage of the edge, and together with it. */
-  'direct-links': {
-    actors: (['tcp', 'tcp', 'webrtc', 'webrtc'] as const).map((transport, index) => ({
-      name: ['ada', 'bob', 'cyd', 'dan'][index]!,
-      transport,
-      activities: [...MESSAGING, 'edit'],
-    })),
-    inject: (nemesis) =>
-      forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
-        const { random } = nemesis
-        const breakLinks = () =>
-          nemesis.directLinks(actor, random.pick(['stalled', 'cut'] as const), random.between(0.5, 12))
-        if (index === 0) await nemesis.network(actor, 'refuse', 40).then(breakLinks)
-        else if (index === 1)
-          await nemesis.wait(20).then(() => nemesis.isolate(actor, random.between(22, 40)))
-        else await nemesis.repeat(55, 14, breakLinks)
-      }),
-  },
+  'tcp-links': directLinkFaults('tcp'),
+  'webrtc-links': directLinkFaults('webrtc'),
 
   /** Ada has two tabs on her laptop, a second process there that shares their storage, and a phone. */
   devices: {

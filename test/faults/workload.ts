@@ -103,7 +103,13 @@ interface Message {
 }
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
-const readAll = async ({ readable }: ByteStream) => new Uint8Array(await new Response(readable).arrayBuffer())
+
+/** `new Response(readable)` would be shorter, but Chromium replaces the stream's error with its own. */
+async function readAll({ readable }: ByteStream): Promise<Uint8Array> {
+  const chunks: Uint8Array<ArrayBuffer>[] = []
+  for await (const chunk of readable) chunks.push(chunk)
+  return new Uint8Array(await new Blob(chunks).arrayBuffer())
+}
 
 export class Workload {
   readonly #waypost: Waypost
