@@ -232,11 +232,13 @@ function* failureWithoutFault(timeline: Timeline) {
 
 // ---- 7. Topics never lose messages silently
 
+/** The contract exempts a publisher that uses another edge than the subscriber. */
 function* lostTopicMessage(timeline: Timeline) {
   const subscriptions = timeline.successes('open-topic')
   for (const call of timeline.successes('topic'))
     for (const { client, outcome: opened } of subscriptions) {
       if (client === call.client || opened.atMs >= call.atMs || hasReached(call, client)) continue
+      if (timeline.wereAtDifferentEdges(call.client, client, call.atMs, call.outcome.atMs)) continue
       // A subscriber tries to repair a gap before it reports it.
       const untilMs = gapEndMs(timeline, call, client, ['topic']) + RECOVERY_MS
       if (timeline.endOf(client) !== undefined && timeline.endMsOf(client) < untilMs) continue

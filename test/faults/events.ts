@@ -71,6 +71,8 @@ export type ClientEvent =
       readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'
     } & PeerSighting)
   | { readonly type: 'topic-missed' }
+  /** The client has switched to the edge at this position of its list. */
+  | { readonly type: 'edge'; readonly index: number }
   | {
       readonly type: 'state'
       readonly of: string

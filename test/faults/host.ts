@@ -10,7 +10,6 @@ import { Workload, type WorkloadOptions } from './workload.ts'
 export type Transport = 'relay' | 'tcp' | 'webrtc' | 'browser'
 
 export interface ClientOptions extends WorkloadOptions {
-  readonly edges: readonly string[]
   readonly transport: Transport
   /** The name of a persistent identity, and in Node the folder that stores it. */
   readonly identity: { readonly name: string; readonly directory: string } | undefined

@@ -12,8 +12,8 @@ import { type Activity, ROOM_ACTIVITIES } from './workload.ts'
 const MESSAGING: readonly Activity[] = [...ROOM_ACTIVITIES, 'mail', 'topic']
 const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 
-const MINUTE_MS = 60_000
-const DAY_MS = 24 * 60 * MINUTE_MS
+/** Mail needs the clocks of its sender and its receiver to agree within 24 hours. */
+const CLOCK_OFFSETS_MS = [10, -10, 11 * 60, -11 * 60, 0].map((minutes) => minutes * 60_000)
 
 /** Two clients with only the relay, two with a direct link, and one that is in no room and so gets all its mail by mailbox. */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
@@ -157,15 +157,12 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   clocks: {
     actors: mixed().map((actor, index) => ({
       ...actor,
-      clockOffsetMs: [10 * MINUTE_MS, -10 * MINUTE_MS, DAY_MS, -DAY_MS, 0][index]!,
+      clockOffsetMs: CLOCK_OFFSETS_MS[index]!,
     })),
     inject: (nemesis) =>
       forEach(nemesis.actors, (actor) =>
         nemesis.repeat(45, 20, async () => {
-          await nemesis.setClock(
-            actor,
-            nemesis.random.pick([0, 10 * MINUTE_MS, -10 * MINUTE_MS, DAY_MS, -DAY_MS]),
-          )
+          await nemesis.setClock(actor, nemesis.random.pick(CLOCK_OFFSETS_MS))
           if (nemesis.random.next() < 0.4) await nemesis.network(actor, 'refuse', 2)
         }),
       ),

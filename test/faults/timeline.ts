@@ -66,6 +66,18 @@ export class Timeline {
     )
   }
 
+  /** True if the two clients used different edges at some time in this interval. */
+  wereAtDifferentEdges(one: ClientName, other: ClientName, fromMs: number, toMs: number): boolean {
+    const switches = this.all('edge')
+    const edgeOf = (name: ClientName, timeMs: number) =>
+      switches.findLast(({ client, atMs }) => client === name && atMs <= timeMs)?.index ?? 0
+    const times = [
+      fromMs,
+      ...switches.map(({ atMs }) => atMs).filter((atMs) => atMs > fromMs && atMs <= toMs),
+    ]
+    return times.some((timeMs) => edgeOf(one, timeMs) !== edgeOf(other, timeMs))
+  }
+
   /** What `observer` received from `sender`, in order. */
   deliveriesBetween(sender: ClientName, observer: ClientName): readonly Recorded<'received'>[] {
     return this.all('received').filter(({ client, key }) => client === observer && senderOf(key) === sender)

@@ -61,6 +61,7 @@ const OPEN_ATTEMPTS_MAX = 20
 export interface WorkloadOptions {
   readonly name: ClientName
   readonly seed: number
+  readonly edges: readonly string[]
   readonly activities: readonly Activity[]
   readonly callsPerSecond: number
 }
@@ -133,6 +134,7 @@ export class Workload {
     this.#options = options
     this.#record = record
     this.#random = new Random(`${options.seed} ${options.name}`)
+    if (options.edges.length > 1) this.#watchEdge()
     if (this.#uses('mail'))
       waypost.channel<Message>('mail').on('message', (message, { via }) => this.#received(message, via))
   }
@@ -286,6 +288,14 @@ export class Workload {
 
   #recordState(of: string) {
     return (state: string, error?: Error) => this.#record({ type: 'state', of, state, error: error?.message })
+  }
+
+  #watchEdge(): void {
+    let current = this.#options.edges[0]
+    this.#waypost.on('status', ({ edge }) => {
+      if (edge !== current) this.#record({ type: 'edge', index: this.#options.edges.indexOf(edge) })
+      current = edge
+    })
   }
 
   // ---- the room
