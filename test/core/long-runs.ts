@@ -2,6 +2,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
+import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
@@ -25,6 +26,10 @@ function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongR
 }
 
 export const runs: LongRuns = {
+  /** Random schedules of whole clients under faults, checked against docs/guarantees.md. */
+  clients: clientSchedules,
+  /** Prints all that happens in the schedule of whole clients that has this seed. */
+  'client-trace': clientTrace,
   /** Random schedules of encrypted links in one room and in several rooms, and of streams. */
   links: { size: 10_000, run: (count, options) => playSchedules('town', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },

@@ -77,28 +77,27 @@ export class World {
 
   runs(ms: number): void {
     const untilMs = this.#nowMs + ms
+    while (this.step(untilMs));
+  }
+
+  /** Runs the next event. If none is due by that time, moves on to it and returns false. */
+  step(untilMs: number): boolean {
     for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {
       this.#pop()
       if (next.run === undefined) continue
       this.#nowMs = next.atMs
       this.#ran++
       next.run()
+      return true
     }
     this.#nowMs = untilMs
+    return false
   }
 
   /** Like `runs`, but waits after each event for the promises that it started. */
   async runsWithPromises(ms: number, wait = promisesKept): Promise<void> {
     const untilMs = this.#nowMs + ms
-    for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {
-      this.#pop()
-      if (next.run === undefined) continue
-      this.#nowMs = next.atMs
-      this.#ran++
-      next.run()
-      await wait()
-    }
-    this.#nowMs = untilMs
+    while (this.step(untilMs)) await wait()
   }
 
   /** Runs until the condition is true, and returns how long that took. Throws after `withinMs`. */

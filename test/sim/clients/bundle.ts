@@ -1,0 +1,83 @@
+// Loads the product into the simulation without changing its source. esbuild bundles the client, the Worker's routes and the Durable
+// Objects into one function, whose parameters replace the globals of the platform (platform.ts).
+//
+// All simulated pages share one copy of the code, because the JIT compiler makes one copy several times faster than many. In reality each
+// page has its own module-level variables. So the bundler adds to each module the code to reset, save and restore them, and realm.ts swaps
+// them when another page runs.
+
+import { readFileSync } from 'node:fs'
+import { relative } from 'node:path'
+import { compileFunction } from 'node:vm'
+import { build, type Plugin } from 'esbuild'
+import { root } from '../../../scripts/paths.ts'
+
+/** A `let` at the top of a module, and a `const` there that holds a mutable collection. Its declaration must fit on one line. */
+const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
+const COLLECTION = /^const (\w+(?::.*?)? = (?:\[\]|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
+/** How esbuild writes `import()` in a bundle without chunks. */
+const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
+
+/** Modules that are replaced as a whole: the runtime of Workers, and real cryptography, which would take most of the time. */
+const REPLACED: readonly (readonly [RegExp, string])[] = [
+  [
+    /^cloudflare:workers$/,
+    'export class DurableObject { constructor(ctx, env) { this.ctx = ctx; this.env = env } }',
+  ],
+  [
+    /\/webcrypto\.ts$/,
+    `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
+       nativeSignatures = () => toyCrypto.signatures, hmacImport = () => undefined, rawPublicKey = undefined`,
+  ],
+  [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
+]
+
+function withSwappableState(path: string): string {
+  const source = readFileSync(path, 'utf8').replace(COLLECTION, 'let $1')
+  const variables = [...source.matchAll(VARIABLE)]
+  if (variables.length === 0) return source
+  const each = (statement: (name: string, initial: string) => string) =>
+    variables.map(([, name = '', initial = 'undefined']) => statement(name, initial)).join('\n')
+  return `${source}
+    registerModuleState({
+      isOfEdge: ${/^(workers|durable-objects)/.test(relative(root, path))},
+      reset() { ${each((name, initial) => `${name} = ${initial}\n;`)} },
+      save() { return { ${each((name) => `${name},`)} } },
+      restore(saved) { ${each((name) => `${name} = saved.${name};`)} },
+    })`
+}
+
+const simulated: Plugin = {
+  name: 'simulated',
+  setup({ onResolve, onLoad }) {
+    for (const [at, [filter]] of REPLACED.entries())
+      onResolve({ filter }, () => ({ path: `${at}`, namespace: 'replaced' }))
+    onLoad({ filter: /./, namespace: 'replaced' }, ({ path }) => ({
+      contents: REPLACED[Number(path)]?.[1] ?? '',
+    }))
+    onLoad({ filter: /\.ts$/ }, ({ path }) =>
+      path.includes('node_modules') ? undefined : { loader: 'ts', contents: withSwappableState(path) },
+    )
+  },
+}
+
+/** Runs a module with these globals, and returns its exports. `entry` is its text, with paths from the root of the repository. */
+export async function loadProduct(
+  entry: string,
+  globals: Readonly<Record<string, unknown>>,
+): Promise<unknown> {
+  const { outputFiles } = await build({
+    stdin: { contents: entry, resolveDir: root, loader: 'ts' },
+    bundle: true,
+    write: false,
+    format: 'iife',
+    globalName: 'product',
+    target: 'node24',
+    external: ['node:*'],
+    define: { 'Date.now': 'dateNow', 'Math.random': 'mathRandom', 'AbortSignal.timeout': 'timeoutSignal' },
+    logLevel: 'error',
+    plugins: [simulated],
+  })
+  const code = (outputFiles[0]?.text ?? '').replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
+  const run = compileFunction(`${code}\nreturn product`, Object.keys(globals), { filename: 'product.js' })
+  return run(...Object.values(globals))
+}

@@ -1,0 +1,379 @@
+// Checks what the simulated applications saw against docs/guarantees.md.
+//
+// Some rules must hold at every moment, such as "no message arrives twice". They are checked as events happen. Others must hold in the end,
+// such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
+
+import type { Peer } from '../../../client/core/api/types.ts'
+import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/limits.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
+import {
+  type Call,
+  type Client,
+  type Message,
+  NEVER,
+  type Observer,
+  type Presence,
+  type Visit,
+} from './application.ts'
+import type { Faults } from './faults.ts'
+import type { Stage } from './realm.ts'
+import { hasSteadyDirectPath } from './webrtc.ts'
+
+/** The allowance for timers that are a little late, and for downloads of code. */
+const SLACK_MS = 500
+/** On a healthy network, everyone hears of a leave within this time. */
+const PROMPTLY_MS = 4_000
+/** A call may time out only if the network was troubled in this period before, which covers the longest wait for a retransmission. */
+const PROGRESS_MS = 10_000
+/** A direct connection that has worked for this long counts as alive. */
+const STEADY_MS = 20_000
+/** A page that dies without closing its socket is noticed when it has missed its pings, and a member asks the room about it. */
+const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
+
+export type Unmet = readonly [rule: string, what: string]
+
+/** What one visit has been told about one other client. */
+interface Acquaintance {
+  /** From the last event. Undefined after a leave. */
+  peer: Peer<Presence> | undefined
+  joinedAtMs: number
+  reconnectingSinceMs: number
+  readonly leftAtMs: number[]
+  missedAtMs: number
+  /** The number of leaves that are explained by the peer's own leaving. */
+  ownLeaves: number
+  /** The number of the last message, by channel and priority. */
+  readonly lastNumbers: Map<string, number>
+}
+
+const stateOf = (peer: Peer<Presence>) => (peer as { state?: string }).state ?? 'connected'
+const nameOf = ({ client }: Visit) => client.page.name
+
+export class Contract implements Observer {
+  readonly clients = new Map<string, Client>()
+  readonly messages: Message[] = []
+  readonly #stage: Stage
+  readonly #faults: Faults
+  readonly #pending = new Set<Call>()
+  readonly #views = new Map<Visit, Map<Client, Acquaintance>>()
+  /** Visits that had an event since their `room.peers` was last compared with the events. */
+  readonly #changed = new Set<Visit>()
+
+  constructor(stage: Stage, faults: Faults) {
+    this.#stage = stage
+    this.#faults = faults
+  }
+
+  get #nowMs(): number {
+    return this.#stage.world.nowMs
+  }
+
+  // ---- every promise settles -------------------------------------------------------------------------------------------
+
+  started(call: Call): void {
+    this.#pending.add(call)
+  }
+
+  settled(call: Call): void {
+    const { client, what, timeoutMs, error } = call
+    const broken = (rule: string, how: string) =>
+      this.#stage.violation(rule, `${what} of ${client.page.name} ${how}`)
+    const waitedMs = client.page.awakeMs - call.startedAtAwakeMs
+    this.#pending.delete(call)
+    this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
+    if (waitedMs > timeoutMs + SLACK_MS)
+      broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
+    if (error !== undefined && error.name !== 'WaypostError')
+      broken('foreign error', `rejected with ${error.stack}`)
+    if (
+      error?.code === 'timeout' &&
+      !what.startsWith('stream') &&
+      this.#nowMs - call.startedAtMs < timeoutMs - 2
+    )
+      broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
+  }
+
+  // ---- messages --------------------------------------------------------------------------------------------------------
+
+  received(visit: Visit, number: number, from: Peer<Presence>): void {
+    const { client } = visit
+    const message = this.messages[number] as Message
+    const sender = message.from.client
+    const broken = (rule: string, how: string) =>
+      this.#stage.violation(rule, `#${number} at ${nameOf(visit)} ${how}`)
+    this.#stage.log?.(nameOf(visit), `receives #${number} from ${sender.page.name}`)
+    this.#stage.count('deliveries')
+    if (message.receivers.has(client)) broken('duplicate', 'arrived twice')
+    message.receivers.add(client)
+    const isForUs = message.to === undefined ? client !== sender : message.to.id === client.waypost?.id
+    if (!isForUs || message.from.name !== visit.name || from.id !== sender.waypost?.id)
+      broken('misdelivered', 'has the wrong sender, receiver or room')
+    if (message.kind === 'stream') return
+    const { lastNumbers } = this.#acquaintance(visit, sender)
+    const lane = `${message.channel} ${message.priority} ${message.from.startedAtMs}`
+    const last = lastNumbers.get(lane) ?? -1
+    if (number < last) broken('order', `arrived after #${last}`)
+    lastNumbers.set(lane, number)
+  }
+
+  #unmetOf({ call, from, to, audience, receivers, number, kind }: Message): Unmet | undefined {
+    if (call.settledAtMs === NEVER || call.error !== undefined) return undefined
+    for (const visit of audience) {
+      if (receivers.has(visit.client)) continue
+      const what = `${kind} #${number} of ${nameOf(from)} resolved, but ${nameOf(visit)} never got it`
+      if (to !== undefined) {
+        if (!this.#closedBeforeDelivery(visit, call)) return ['acknowledged but lost', what]
+      } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
+        // A member knows that it may have missed messages if it was told so, or if it saw the sender leave, or has not always known it.
+        const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
+        const knewSender = peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, visit.joinedAtMs)
+        const hasAlwaysBeenHealthy =
+          from.isOpen && !this.#faults.troubled([from.client.page, visit.client.page], 0)
+        if ((knewSender || hasAlwaysBeenHealthy) && missedAtMs < call.startedAtMs)
+          return ['room-wide message lost silently', what]
+      }
+    }
+    return undefined
+  }
+
+  /** A client need not deliver what it acknowledged if it closes first. */
+  #closedBeforeDelivery({ client, name }: Visit, call: Call): boolean {
+    return client.visits.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
+      if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) return false
+      const deliverableAtMs = Math.max(call.settledAtMs, joinedAtMs + plan.listensAfterMs)
+      return (
+        endedAtMs <= deliverableAtMs + PROMPTLY_MS ||
+        this.#faults.troubled([client.page, call.client.page], call.startedAtMs, endedAtMs)
+      )
+    })
+  }
+
+  /** Judges the outcome of each call, with the knowledge of what happened after it. */
+  checkOutcomes(): void {
+    for (const message of this.messages) {
+      const { call, from, to, receivers } = message
+      const broken = (rule: string, how: string) =>
+        this.#stage.violation(rule, `${call.what} of ${nameOf(from)} ${how}`)
+      if (call.settledAtMs === NEVER) continue
+      if (call.error === undefined) {
+        if (to === undefined && call.wasCutOff && !message.wasRoomEmpty)
+          broken('success in a vacuum', 'resolved although neither the relay nor a member had answered')
+      } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined)
+        broken('declined but delivered', '')
+      else if (!this.#mayFail(message)) broken('needless failure', `rejected with ${call.error.message}`)
+    }
+    for (const { visits, page } of this.clients.values())
+      for (const { join, plan, client } of visits) {
+        if (join.error === undefined || client.endedAtMs <= join.settledAtMs) continue
+        const pages =
+          plan.password === undefined ? [page] : [...this.clients.values()].map((each) => each.page)
+        if (
+          join.error.code === 'wrong-password' ||
+          !this.#faults.troubled(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)
+        )
+          this.#stage.violation(
+            'needless failure',
+            `${join.what} of ${page.name} rejected with ${join.error.message}`,
+          )
+      }
+  }
+
+  #mayFail({ call, from, audience, workMs }: Message): boolean {
+    const { startedAtMs, settledAtMs, error, timeoutMs } = call
+    const pages = [from, ...audience].map(({ client }) => client.page)
+    const parted = (visit: Visit, other: Visit) =>
+      visit.endedAtMs <= settledAtMs ||
+      this.#acquaintance(visit, other.client).leftAtMs.some(
+        (atMs) => atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
+      )
+    const wasReplaced = ({ client, name }: Visit) =>
+      client.visits.some(
+        (visit) =>
+          (visit.name === name &&
+            visit.endedAtMs <= settledAtMs &&
+            this.#faults.troubled(pages, visit.endedAtMs - PROMPTLY_MS)) ||
+          (visit.name === name && Math.abs(visit.endedAtMs - startedAtMs) <= PROMPTLY_MS),
+      )
+    if (from.endedAtMs <= settledAtMs) return true
+    if (audience.some((visit) => parted(visit, from) || parted(from, visit) || wasReplaced(visit)))
+      return true
+    if (error?.code !== 'timeout') return false
+    return (
+      timeoutMs < PROGRESS_MS + workMs ||
+      this.#faults.troubled(pages, settledAtMs - PROGRESS_MS - workMs, settledAtMs)
+    )
+  }
+
+  // ---- membership and presence -----------------------------------------------------------------------------------------
+
+  peerEvent(visit: Visit, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void {
+    const other = this.clients.get(peer.id) as Client
+    const known = this.#acquaintance(visit, other)
+    const what = `${event}(${other.page.name}) in ${visit.name}`
+    const broken = (rule: string, how: string) =>
+      this.#stage.violation(rule, `${what} at ${nameOf(visit)} ${how}`)
+    this.#stage.log?.(nameOf(visit), `event ${what}: ${stateOf(peer)}, presence ${peer.presence.version}`)
+    this.#stage.count(`events: ${event}`)
+    if (visit.endedAtMs !== NEVER) return broken('event grammar', 'came after the room was closed')
+    if (event === 'missed') {
+      known.missedAtMs = this.#nowMs
+      if (!this.#mayMiss(visit, other))
+        broken('needless missed', 'came although nothing had disturbed the two')
+      return
+    }
+    if ((event === 'join') !== (known.peer === undefined))
+      broken(
+        'event grammar',
+        known.peer ? 'came for a peer that had joined' : 'came for a peer that was not there',
+      )
+    if (event === 'update' && (peer.presence.version ?? 0) < (known.peer?.presence.version ?? 0))
+      broken('presence went back', `from ${known.peer?.presence.version} to ${peer.presence.version}`)
+    if (event === 'join') known.joinedAtMs = this.#nowMs
+    if (event === 'leave') this.#checkLeave(visit, other, known, broken)
+    const isReconnecting = event !== 'leave' && stateOf(peer) === 'reconnecting'
+    known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
+    known.peer = event === 'leave' ? undefined : peer
+    this.#changed.add(visit)
+  }
+
+  #mayMiss(visit: Visit, sender: Client): boolean {
+    const hasLeft = (client: Client) => client.visits.some(({ endedAtMs }) => endedAtMs !== NEVER)
+    return (
+      hasLeft(sender) || hasLeft(visit.client) || this.#faults.troubled([visit.client.page, sender.page], 0)
+    )
+  }
+
+  /** A peer that did not leave by itself may be removed only after it was unreachable for the whole grace period. */
+  #checkLeave(
+    visit: Visit,
+    other: Client,
+    known: Acquaintance,
+    broken: (rule: string, how: string) => void,
+  ): void {
+    const nowMs = this.#nowMs
+    const pages = [visit.client.page, other.page] as const
+    known.leftAtMs.push(nowMs)
+    const departures = other.visits.filter(
+      ({ name, endedAtMs }) => name === visit.name && endedAtMs !== NEVER,
+    )
+    if (departures.length > known.ownLeaves) return void known.ownLeaves++
+    if (other.lastVisit(visit.name)?.endedAtMs !== NEVER) return
+    const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
+    if (
+      !this.#faults.troubled(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
+      !this.#faults.troubled(pages, nowMs - PROMPTLY_MS)
+    )
+      broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
+    else if (
+      hasSteadyDirectPath(...pages, Math.max(nowMs - STEADY_MS)) &&
+      known.joinedAtMs < nowMs - STEADY_MS
+    )
+      broken('leave despite a direct link', 'came while the direct connection worked')
+  }
+
+  /** Everyone must see the leave: at once after a close, and after the grace period after a crash. */
+  ended(visit: Visit): void {
+    const { client, name, endedAtMs } = visit
+    const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
+    if (visit.room === undefined) return
+    this.#stage.world.after(withinMs, () => {
+      if (client.page.isDead !== withinMs > PROMPTLY_MS) return // It crashed while it was closing.
+      for (const [observer, view] of this.#views) {
+        const known = view.get(client)
+        if (
+          !observer.isOpen ||
+          observer.name !== name ||
+          known?.peer === undefined ||
+          known.joinedAtMs >= endedAtMs
+        )
+          continue
+        if (
+          this.#faults.troubled([observer.client.page, client.page], endedAtMs) ||
+          client.lastVisit(name) !== visit
+        )
+          continue
+        this.#stage.violation(
+          'late leave',
+          `${nameOf(observer)} still has ${nameOf(visit)} in ${name}, ${withinMs} ms after it went`,
+        )
+      }
+    })
+  }
+
+  /** Call this between events. It compares `room.peers` with what the events have said. */
+  checkViews(): void {
+    if (this.#changed.size === 0) return
+    for (const visit of this.#changed) this.#checkView(visit)
+    this.#changed.clear()
+  }
+
+  #checkView(visit: Visit): void {
+    if (!visit.isOpen) return
+    const describe = (peer: Peer<Presence>) =>
+      `${this.clients.get(peer.id)?.page.name} ${stateOf(peer)} ${peer.presence.version}`
+    const told = [...(this.#views.get(visit)?.values() ?? [])].flatMap(({ peer }) => peer ?? [])
+    const listed = visit.room?.peers ?? []
+    if (told.length === listed.length && told.every((peer) => listed.includes(peer))) return
+    const [byEvents, byList] = [told, listed].map((peers) => peers.map(describe).sort().join(', '))
+    if (byEvents !== byList)
+      this.#stage.violation(
+        'events disagree with room.peers',
+        `at ${nameOf(visit)}, events say [${byEvents}], and the list says [${byList}]`,
+      )
+  }
+
+  #unmetView(visit: Visit, everyone: readonly Visit[]): Unmet | undefined {
+    const where = `${visit.name} at ${nameOf(visit)}`
+    const peers = visit.room?.peers ?? []
+    const others = everyone.filter((other) => other !== visit && other.name === visit.name)
+    if (visit.room?.state !== 'joined') return ['no recovery', `${where} is ${visit.room?.state}`]
+    for (const other of others) {
+      const peer = peers.find(({ id }) => id === other.client.waypost?.id)
+      if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
+      if (stateOf(peer) !== 'connected')
+        return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
+      if (peer.presence.version !== other.room?.presence.version)
+        return [
+          'presence diverged',
+          `${where} has ${peer.presence.version} for ${nameOf(other)}, not ${other.room?.presence.version}`,
+        ]
+    }
+    return peers.length > others.length
+      ? ['ghost', `${where} has ${peers.length} peers instead of ${others.length}`]
+      : undefined
+  }
+
+  // ---- in the end ------------------------------------------------------------------------------------------------------
+
+  /** Returns the first rule that must hold in the end, and does not hold now. */
+  unmet(): Unmet | undefined {
+    for (const { client, what } of this.#pending)
+      if (!client.page.isDead) return ['unsettled promise', `${what} of ${client.page.name} is still pending`]
+    const open = [...this.clients.values()].flatMap(({ visits }) => visits.filter(({ isOpen }) => isOpen))
+    for (const visit of open) {
+      this.#checkView(visit)
+      const unmet = this.#unmetView(visit, open)
+      if (unmet !== undefined) return unmet
+    }
+    for (const message of this.messages) {
+      const unmet = this.#unmetOf(message)
+      if (unmet !== undefined) return unmet
+    }
+    return undefined
+  }
+
+  #acquaintance(visit: Visit, other: Client): Acquaintance {
+    const view = this.#views.get(visit) ?? new Map<Client, Acquaintance>()
+    const known = view.get(other) ?? {
+      peer: undefined,
+      joinedAtMs: NEVER,
+      reconnectingSinceMs: NEVER,
+      leftAtMs: [],
+      missedAtMs: 0,
+      ownLeaves: 0,
+      lastNumbers: new Map(),
+    }
+    this.#views.set(visit, view.set(other, known))
+    return known
+  }
+}

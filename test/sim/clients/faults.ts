@@ -1,0 +1,170 @@
+// The faults of a schedule, and a record of whom they troubled and when. The checker excuses a failure only if a fault explains it.
+
+import {
+  JOIN_TIMEOUT_MS,
+  PONG_TIMEOUT_MS,
+  RECONNECT_MAX_MS,
+} from '../../../protocol/core/reconnecting-socket/limits.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/core/room/limits.ts'
+import type { Random } from '../random.ts'
+import type { Page } from './network.ts'
+import type { Stage } from './realm.ts'
+import { directPathDisturbed } from './webrtc.ts'
+import type { Edge } from './workerd.ts'
+
+/** The time for a new socket and a few round trips on it. */
+const RECONNECT_MS = 2_000
+/** The longest time that a client needs to notice a connection or an attempt that died silently. */
+const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
+const CLOCK_JUMPS_MS = [3_000, 45_000, 600_000, 86_400_000]
+
+export const FAULTS = [
+  'cut',
+  'cut',
+  'cut',
+  'half-open cut',
+  'stall',
+  'stall',
+  'one-way stall',
+  'black hole',
+  'delay',
+  'offline',
+  'direct cut',
+  'sleep',
+  'sleep',
+  'clock jump',
+  'hibernation',
+  'edge restart',
+  'edge freeze',
+] as const
+export type Fault = (typeof FAULTS)[number]
+
+/** A period in which a page may have been without the edge, including the time that it may need to recover. */
+interface Trouble {
+  /** Undefined if it troubled all pages. */
+  readonly page: Page | undefined
+  readonly fromMs: number
+  readonly untilMs: number
+}
+
+export class Faults {
+  /** When the last fault ends. */
+  healedAtMs = 0
+  readonly #stage: Stage
+  readonly #edge: Edge
+  readonly #pages: readonly Page[]
+  readonly #random: Random
+  readonly #troubles: Trouble[] = []
+
+  constructor(stage: Stage, edge: Edge, pages: readonly Page[]) {
+    this.#stage = stage
+    this.#edge = edge
+    this.#pages = pages
+    this.#random = stage.world.random('faults')
+  }
+
+  /** When every client should have recovered from the last fault. */
+  get recoveredAtMs(): number {
+    return Math.max(0, ...this.#troubles.map(({ untilMs }) => untilMs))
+  }
+
+  /** Returns true if one of the pages was troubled at some time in this period. */
+  troubled(pages: readonly Page[], fromMs: number, untilMs = this.#stage.world.nowMs): boolean {
+    return this.#troubles.some(
+      (trouble) =>
+        trouble.fromMs <= untilMs &&
+        trouble.untilMs >= fromMs &&
+        (!trouble.page || pages.includes(trouble.page)),
+    )
+  }
+
+  inject(fault: Fault, page: Page, ms: number): void {
+    const { world, log } = this.#stage
+    const untilMs = world.nowMs + ms
+    log?.(/^(edge|hiber)/.test(fault) ? 'edge' : page.name, `FAULT: ${fault} for ${ms} ms`)
+    this.#stage.count(`faults: ${fault}`)
+    switch (fault) {
+      case 'cut':
+      case 'half-open cut':
+        page.refusedUntilMs = Math.max(page.refusedUntilMs, untilMs)
+        page.breakConnections({ page: true, edge: fault === 'cut' })
+        return this.#trouble(page, ms, 0)
+      case 'stall':
+      case 'one-way stall':
+        this.#stall(page, untilMs, fault === 'stall' ? 'both' : this.#random.pick(['up', 'down']))
+        return this.#trouble(page, ms, 0)
+      case 'offline':
+      case 'black hole':
+        if (fault === 'offline') this.#cutDirect(page, this.#pages, untilMs)
+        this.#stall(page, untilMs, 'both')
+        page.breakConnections({ page: false, edge: false })
+        return this.#trouble(page, ms, NOTICE_MS)
+      case 'delay':
+        page.extraLatencyMs = 200 + this.#random.below(1_500)
+        world.at(untilMs, () => {
+          page.extraLatencyMs = 0
+        })
+        return this.#trouble(page, ms + 2 * page.extraLatencyMs, 0)
+      case 'direct cut':
+        this.healedAtMs = Math.max(this.healedAtMs, untilMs)
+        return this.#cutDirect(
+          page,
+          this.#pages.filter(() => this.#random.chance(0.7)),
+          untilMs,
+        )
+      case 'sleep':
+        return this.#sleep(page, ms)
+      case 'clock jump':
+        page.dateErrorMs += this.#random.pick(CLOCK_JUMPS_MS) * this.#random.pick([1, -1])
+        return log?.(page.name, `  the date is now wrong by ${page.dateErrorMs} ms`)
+      case 'hibernation':
+        return this.#edge.hibernate()
+      case 'edge restart':
+        this.#edge.restart(ms)
+        return this.#trouble(undefined, ms, 0)
+      case 'edge freeze':
+        if (this.#edge.realm.isAsleep) return
+        this.#edge.realm.sleep(ms, false)
+        return this.#trouble(undefined, ms, 0)
+    }
+  }
+
+  #stall(page: Page, untilMs: number, direction: string): void {
+    if (direction !== 'down') page.upStalledUntilMs = Math.max(page.upStalledUntilMs, untilMs)
+    if (direction !== 'up') page.downStalledUntilMs = Math.max(page.downStalledUntilMs, untilMs)
+  }
+
+  #cutDirect(page: Page, others: readonly Page[], untilMs: number): void {
+    for (const other of others) {
+      const cutUntilMs = Math.max(page.directCutUntilMs.get(other) ?? 0, untilMs)
+      page.directCutUntilMs.set(other, cutUntilMs)
+      other.directCutUntilMs.set(page, cutUntilMs)
+    }
+    directPathDisturbed(page)
+  }
+
+  #sleep(page: Page, ms: number): void {
+    if (page.isAsleep) return
+    const [stopsClock, losesSockets] = [this.#random.chance(0.5), this.#random.chance(0.4)]
+    this.#stage.log?.(
+      page.name,
+      `  its monotonic clock ${stopsClock ? 'stops' : 'runs'}, its sockets ${losesSockets ? 'die' : 'survive'}`,
+    )
+    page.sleep(ms, stopsClock)
+    if (losesSockets) page.breakConnections({ page: false, edge: this.#random.chance(0.5) })
+    directPathDisturbed(page)
+    this.#trouble(page, ms, losesSockets ? NOTICE_MS : 0)
+  }
+
+  /** The wait between two attempts doubles, so it is about as long as the outage has lasted, including earlier faults that it follows. */
+  #trouble(page: Page | undefined, ms: number, noticeMs: number): void {
+    const { nowMs } = this.#stage.world
+    const earlier = this.#troubles.filter(
+      (other) => other.untilMs + 5_000 >= nowMs && (!page || !other.page || other.page === page),
+    )
+    const endMs = Math.max(nowMs + ms, ...earlier.map(({ untilMs }) => untilMs))
+    const backoffMs = earlier.length > 0 ? RECONNECT_MAX_MS : Math.min(RECONNECT_MAX_MS, 4 * ms)
+    this.healedAtMs = Math.max(this.healedAtMs, nowMs + ms)
+    this.#troubles.push({ page, fromMs: nowMs, untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS })
+  }
+}

@@ -1,0 +1,249 @@
+// The network between pages and the edge: `WebSocket` and `fetch` over connections that behave like TCP. A connection delivers in order, and
+// a stall delays its data without losing any. Data is lost only when the connection ends, which one side or both may fail to notice.
+
+import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+import type { World } from '../simulator.ts'
+import { FakeRequest, type FakeResponse } from './http.ts'
+import { currentRealm, Realm, type Stage } from './realm.ts'
+import type { Edge, ServerSocket } from './workerd.ts'
+
+export const ABNORMAL_CLOSE = 1006
+const [CONNECTING, OPEN, CLOSING, CLOSED] = [0, 1, 2, 3]
+
+/** One direction of a connection. */
+export class Pipe {
+  readonly #world: World
+  readonly #blockedUntilMs: () => number
+  #queue: { readonly atMs: number; readonly arrive: () => void }[] = []
+  #isBroken = false
+
+  constructor(world: World, blockedUntilMs: () => number) {
+    this.#world = world
+    this.#blockedUntilMs = blockedUntilMs
+  }
+
+  send(latencyMs: number, arrive: () => void): void {
+    if (this.#isBroken) return
+    const atMs = this.#world.nowMs + latencyMs
+    if (this.#queue.push({ atMs, arrive }) === 1) this.#world.at(atMs, this.#pump)
+  }
+
+  /** Loses what is under way, and all that is sent later. */
+  break(): void {
+    this.#isBroken = true
+    this.#queue = []
+  }
+
+  readonly #pump = (): void => {
+    if (this.#isBroken) return
+    const untilMs = this.#blockedUntilMs()
+    if (untilMs > this.#world.nowMs) return void this.#world.at(untilMs, this.#pump)
+    const first = this.#queue.shift()
+    if (this.#queue[0] !== undefined) this.#world.at(this.#queue[0].atMs, this.#pump)
+    first?.arrive()
+  }
+}
+
+/** The realm of a client, and its access to the network. */
+export class Page extends Realm {
+  readonly edge: Edge
+  readonly connections = new Set<Connection>()
+  /** Until then, new connections to the edge fail at once. */
+  refusedUntilMs = 0
+  /** Until then, nothing travels to the edge, or from it. */
+  upStalledUntilMs = 0
+  downStalledUntilMs = 0
+  /** Until then, nothing travels on the direct path to that page. */
+  readonly directCutUntilMs = new Map<Page, number>()
+  extraLatencyMs = 0
+  /** When the last bytes came, from the edge or from a peer. */
+  receivedAtMs = 0
+  readonly #latencyMs = 5 + this.random.below(60)
+
+  constructor(name: string, stage: Stage, edge: Edge) {
+    super(name, stage)
+    this.edge = edge
+  }
+
+  latencyMs(): number {
+    return this.#latencyMs + this.extraLatencyMs + this.random.below(8)
+  }
+
+  /** Ends all connections to the edge, and says which sides notice. */
+  breakConnections(noticedBy: { readonly page: boolean; readonly edge: boolean }): void {
+    for (const connection of [...this.connections]) connection.break(noticedBy)
+  }
+}
+
+/** One TCP connection from a page to the edge. */
+export class Connection {
+  readonly page: Page
+  /** Called in the edge's realm when it notices that the connection broke. */
+  brokeAtEdge = () => {}
+  readonly #brokeAtPage: () => void
+  readonly #edge: Realm
+  readonly #up: Pipe
+  readonly #down: Pipe
+
+  constructor(broke: () => void) {
+    const page = currentRealm() as Page
+    const { world } = page.stage
+    const edge = page.edge.realm
+    // On waking, either the timers or the sockets may be served first.
+    const wakeDelayMs = page.random.below(5)
+    this.page = page
+    this.#edge = edge
+    this.#brokeAtPage = broke
+    this.#up = new Pipe(world, () => Math.max(page.upStalledUntilMs, edge.wakesAtMs))
+    this.#down = new Pipe(world, () => Math.max(page.downStalledUntilMs, page.wakesAtMs + wakeDelayMs))
+    page.connections.add(this)
+    page.edge.connections.add(this)
+    if (world.nowMs < Math.max(page.refusedUntilMs, page.edge.downUntilMs))
+      this.break({ page: true, edge: false })
+  }
+
+  toEdge(arrive: () => void): void {
+    this.#up.send(this.page.latencyMs(), () => this.#edge.run(arrive))
+  }
+
+  toPage(arrive: () => void): void {
+    this.#down.send(this.page.latencyMs(), () => {
+      this.page.receivedAtMs = this.page.stage.world.nowMs
+      this.page.run(arrive)
+    })
+  }
+
+  break(noticedBy: { readonly page: boolean; readonly edge: boolean }): void {
+    this.end()
+    this.#up.break()
+    this.#down.break()
+    if (noticedBy.page) this.page.after(this.page.latencyMs(), this.#brokeAtPage)
+    if (noticedBy.edge) this.#edge.after(this.page.latencyMs(), () => this.brokeAtEdge())
+  }
+
+  end(): void {
+    this.page.connections.delete(this)
+    this.page.edge.connections.delete(this)
+  }
+}
+
+export function fakeFetch(
+  url: URL,
+  { signal }: { readonly signal?: AbortSignal } = {},
+): Promise<FakeResponse> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted()
+    const connection = new Connection(() => reject(new TypeError('fetch failed')))
+    const abort = () => {
+      connection.break({ page: false, edge: false })
+      reject(signal?.reason)
+    }
+    signal?.addEventListener('abort', abort)
+    connection.toEdge(async () => {
+      const response = await connection.page.edge.answer(new FakeRequest(url.href), url)
+      connection.toPage(() => {
+        connection.end()
+        signal?.removeEventListener('abort', abort)
+        resolve(response)
+      })
+    })
+  })
+}
+
+export class FakeWebSocket {
+  static readonly CONNECTING = CONNECTING
+  static readonly OPEN = OPEN
+  static readonly CLOSING = CLOSING
+  static readonly CLOSED = CLOSED
+  readyState = CONNECTING
+  readonly bufferedAmount = 0
+  onopen: (() => void) | undefined
+  onmessage: ((event: { readonly data: string | ArrayBuffer }) => void) | undefined
+  onclose: ((event: { readonly code: number; readonly reason: string }) => void) | undefined
+  readonly #connection: Connection
+  readonly #path: string
+  #server: ServerSocket | undefined
+
+  constructor(url: URL, subprotocols?: readonly string[]) {
+    const connection = new Connection(() => this.#closed(ABNORMAL_CLOSE, ''))
+    const { page } = connection
+    this.#connection = connection
+    this.#path = url.pathname.slice(0, 40)
+    if (subprotocols === undefined) {
+      // The client tests whether the network blocks WebSockets. HTTP tunnels are not simulated, so the answer is always no.
+      connection.break({ page: false, edge: false })
+      page.after(0, () => this.onmessage?.({ data: '' }))
+      return
+    }
+    this.#log('opens')
+    const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': subprotocols.join(', ') }
+    let isBroken = false
+    connection.brokeAtEdge = () => {
+      isBroken = true
+      this.#server?.broke()
+    }
+    connection.toEdge(async () => {
+      const { webSocket } = await page.edge.answer(
+        new FakeRequest(url.href.replace('ws', 'http'), { headers }),
+        url,
+      )
+      if (webSocket === undefined) return connection.break({ page: true, edge: false })
+      this.#accepted(webSocket as ServerSocket)
+      if (isBroken) this.#server?.broke()
+    })
+  }
+
+  send(data: string | Uint8Array): void {
+    if (this.readyState === CONNECTING)
+      throw new DOMException('Still in CONNECTING state', 'InvalidStateError')
+    if (this.readyState !== OPEN) return
+    const message = typeof data === 'string' ? data : data.slice().buffer
+    if (message === KEEP_ALIVE_PING) this.#connection.toEdge(() => this.#server?.pinged())
+    else this.#connection.toEdge(() => this.#server?.received(message))
+  }
+
+  close(code = 1005, reason = ''): void {
+    if (this.readyState >= CLOSING) return
+    const connection = this.#connection
+    const wasOpen = this.readyState === OPEN
+    this.#log(`is closed by the page with ${code}`)
+    this.readyState = CLOSING
+    connection.page.connections.delete(connection)
+    if (wasOpen) return connection.toEdge(() => this.#server?.closedByClient(code, reason))
+    // The upgrade may already be under way. Then the edge accepts it, and finds the connection reset.
+    connection.toEdge(() => connection.break({ page: false, edge: true }))
+    connection.page.after(0, () => this.#closed(ABNORMAL_CLOSE, ''))
+  }
+
+  #accepted(server: ServerSocket): void {
+    const connection = this.#connection
+    this.#server = server
+    connection.toPage(() => {
+      if (this.readyState !== CONNECTING) return
+      this.readyState = OPEN
+      this.#log('is open')
+      this.onopen?.()
+    })
+    server.attach({
+      message: (data) => connection.toPage(() => this.readyState === OPEN && this.onmessage?.({ data })),
+      close: (code, reason) =>
+        connection.toPage(() => {
+          if (this.readyState === OPEN) connection.toEdge(() => server.closedByClient(code, reason))
+          connection.end()
+          this.#closed(code, reason)
+        }),
+    })
+  }
+
+  #closed(code: number, reason: string): void {
+    if (this.readyState === CLOSED) return
+    if (this.readyState !== CLOSING) this.#log(`closed with ${code} ${reason.slice(0, 30)}`)
+    this.readyState = CLOSED
+    this.onclose?.({ code, reason })
+  }
+
+  #log(what: string): void {
+    const { page } = this.#connection
+    page.stage.log?.(page.name, `  socket ${this.#path} ${what}`)
+  }
+}

@@ -1,0 +1,191 @@
+// A realm is one process in the simulation: a page with its client, or the edge. It has its own clocks, timers and module-level variables,
+// and it can sleep and die.
+//
+// Every event of the simulation runs in exactly one realm, and all promises that it settles run before the next event. So the globals of
+// platform.ts always know whom they serve: `currentRealm()`.
+
+import type { Random } from '../random.ts'
+import type { Planned, World } from '../simulator.ts'
+
+/** The variables of one module of the product. See bundle.ts. */
+export interface ModuleState {
+  readonly isOfEdge: boolean
+  reset(): void
+  save(): object
+  restore(saved: object): void
+}
+
+/** What all parts of one schedule share. */
+export interface Stage {
+  readonly world: World
+  /** Adds a line to the trace. Undefined unless a trace is wanted, so that `log?.(…)` costs nothing. */
+  readonly log: ((who: string, what: string) => void) | undefined
+  /** Records that a guarantee is broken. */
+  violation(rule: string, what: string): void
+  count(what: string): void
+}
+
+const pageModules: ModuleState[] = []
+const edgeModules: ModuleState[] = []
+let current: Realm | undefined
+/** The realm whose values the variables of `pageModules` hold now. */
+let loaded: Realm | undefined
+let clockReadings = 0
+
+/** An event that reads the clock this often is in an endless loop. */
+const CLOCK_READINGS_MAX = 1_000_000
+
+export function registerModuleState(state: ModuleState): void {
+  ;(state.isOfEdge ? edgeModules : pageModules).push(state)
+}
+
+export function resetEdgeModules(): void {
+  for (const state of edgeModules) state.reset()
+}
+
+export function currentRealm(): Realm | undefined {
+  return current
+}
+
+/** A timer as Node returns it. */
+export class Timer {
+  readonly realm: Realm
+  readonly ring: () => void
+  readonly delayMs: number
+  readonly repeats: boolean
+  planned: Planned | undefined
+  keepsAlive = true
+  /** Where it was set. Only known while a trace is wanted. */
+  origin: string | undefined
+
+  constructor(realm: Realm, ring: () => void, delayMs: number, repeats: boolean) {
+    this.realm = realm
+    this.ring = ring
+    this.delayMs = delayMs
+    this.repeats = repeats
+  }
+
+  unref(): this {
+    this.keepsAlive = false
+    return this
+  }
+
+  clear(): void {
+    this.planned?.cancel()
+    this.realm.timers.delete(this)
+  }
+}
+
+export class Realm {
+  readonly name: string
+  readonly stage: Stage
+  readonly random: Random
+  readonly timers = new Set<Timer>()
+  /** How far the date of this device is ahead of the true time. */
+  dateErrorMs = 0
+  /** The longest time that an operation of WebCrypto takes. With 0, it takes only a microtask. */
+  cryptoMs = 0
+  /** The longest time that the download of a lazily loaded module takes. */
+  downloadMs = 0
+  readonly downloads = new Map<string, Promise<void>>()
+  isDead = false
+  wakesAtMs = 0
+  #sleptMs = 0
+  #monotonicOriginMs: number
+  readonly #saved: object[] = []
+
+  constructor(name: string, stage: Stage) {
+    this.name = name
+    this.stage = stage
+    this.random = stage.world.random(name)
+    this.#monotonicOriginMs = stage.world.nowMs - 100
+  }
+
+  get isAsleep(): boolean {
+    return this.stage.world.nowMs < this.wakesAtMs
+  }
+
+  /** A clock that stands still while the realm sleeps. */
+  get awakeMs(): number {
+    return Math.max(this.stage.world.nowMs, this.wakesAtMs) - this.#sleptMs
+  }
+
+  dateNow(): number {
+    this.#checkProgress()
+    return this.stage.world.nowMs + this.dateErrorMs
+  }
+
+  performanceNow(): number {
+    this.#checkProgress()
+    return this.stage.world.nowMs - this.#monotonicOriginMs
+  }
+
+  /** Runs code in this realm, now or when it wakes. Call it at most once in an event of the world, and never from another realm. */
+  run(code: () => void): void {
+    if (this.isDead) return
+    if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
+    this.#enter()
+    try {
+      code()
+    } catch (error) {
+      this.uncaught(error)
+    }
+  }
+
+  /** Plans code in this realm. Unlike a timer, it is not visible to the product. */
+  after(ms: number, code: () => void): void {
+    this.stage.world.after(ms, () => this.run(code))
+  }
+
+  uncaught(error: unknown): void {
+    this.stage.violation('uncaught error', `${this.name}: ${(error as Error | undefined)?.stack ?? error}`)
+  }
+
+  setTimer(ring: () => void, delayMs: number, repeats = false): Timer {
+    // Node turns every delay that is out of range into a millisecond.
+    const timer = new Timer(this, ring, delayMs >= 1 && delayMs < 2 ** 31 ? Math.trunc(delayMs) : 1, repeats)
+    if (this.stage.log) timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
+    this.timers.add(timer)
+    this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
+    return timer
+  }
+
+  /** With `stopsClock`, monotonic time and timers pause, as on a suspended laptop. Without it, overdue timers ring on waking. */
+  sleep(ms: number, stopsClock: boolean): void {
+    this.wakesAtMs = this.stage.world.nowMs + ms
+    this.#sleptMs += ms
+    if (!stopsClock) return
+    this.#monotonicOriginMs += ms
+    for (const timer of this.timers) {
+      timer.planned?.cancel()
+      this.#arm(timer, (timer.planned?.atMs ?? 0) + ms)
+    }
+  }
+
+  #arm(timer: Timer, atMs: number): void {
+    timer.planned = this.stage.world.at(atMs, () => {
+      if (this.isAsleep) return this.#arm(timer, this.wakesAtMs + 2)
+      if (timer.repeats && !this.isDead) this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
+      else this.timers.delete(timer)
+      this.run(timer.ring)
+    })
+  }
+
+  #enter(): void {
+    current = this
+    clockReadings = 0
+    if (loaded === this) return
+    for (let at = 0; at < pageModules.length; at++) {
+      const state = pageModules[at] as ModuleState
+      if (loaded !== undefined) loaded.#saved[at] = state.save()
+      const saved = this.#saved[at]
+      if (saved === undefined) state.reset()
+      else state.restore(saved)
+    }
+    loaded = this
+  }
+
+  #checkProgress(): void {
+    if (++clockReadings > CLOCK_READINGS_MAX) throw new Error('the page is frozen in an endless loop')
+  }
+}

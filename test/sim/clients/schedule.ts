@@ -1,0 +1,357 @@
+// One random schedule of whole clients. The seed decides everything: the size of the room, what the applications do, and the faults.
+//
+// 1. The clients connect and join.
+// 2. They send, change their presence, leave, crash and arrive, while faults strike. Much of that happens during and just after a fault.
+// 3. The faults end, and everything must converge.
+// 4. Every client sends once more, which must succeed.
+// 5. All clients close, and must leave no timer and no connection behind.
+
+import type { connect } from '../../../client/connect.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
+import type { Random } from '../random.ts'
+import { promisesKept, World } from '../simulator.ts'
+import { CHANNELS, Client, type MessagePlan, NEVER, Visit } from './application.ts'
+import { Contract, type Unmet } from './contract.ts'
+import { FAULTS, Faults } from './faults.ts'
+import type { FeatureWorkload, SimulatedFeature } from './feature.ts'
+import { Page } from './network.ts'
+import type { Stage } from './realm.ts'
+import { directPathDisturbed, openPeerConnections, resetPeerConnections } from './webrtc.ts'
+import { Edge, type EdgeCode } from './workerd.ts'
+
+export interface Product extends EdgeCode {
+  readonly connect: typeof connect
+}
+
+export interface Outcome {
+  /** The first guarantee that was broken. */
+  readonly violation: Unmet | undefined
+  readonly counts: Readonly<Record<string, number>>
+}
+
+/** The time to converge after recovery: a crashed peer is noticed, its grace period ends, and calls to it time out. */
+const CONVERGE_MS = 120_000
+/** A closed client may need this long to send its last messages. */
+const CLOSE_MS = 5_000
+/** More events than this at one instant mean that a timer fires in circles. */
+const EVENTS_AT_ONCE_MAX = 50_000
+
+/** The features of a schedule that hold for all of its clients. Most rooms are small, because a large one takes twenty times as long. */
+function drawSetting(random: Random) {
+  const isLarge = random.chance(0.03)
+  return {
+    // With joins and leaves, rooms of ten to twelve cross the limit for small rooms in both directions.
+    size: isLarge ? SMALL_ROOM_PEERS_MAX + random.below(3) : random.pick([2, 2, 2, 2, 3, 3, 3, 4]),
+    directShare: random.pick(isLarge ? [0, 0, 0.3] : [0, 0, 0.7, 1]),
+    password: random.chance(0.15) ? 'open sesame' : undefined,
+    rooms: !isLarge && random.chance(0.15) ? ['main', 'side'] : ['main'],
+    cryptoMs: random.chance(0.15) ? 3 : 0,
+    downloadMs: random.chance(0.3) ? 150 : 0,
+    hasWrongDates: random.chance(0.15),
+    hasLateListeners: random.chance(0.1),
+    churnShare: random.pick(isLarge ? [0.1, 0.2] : [0, 0, 0.05, 0.15]),
+    faultCount: random.pick([0, 1, 1, 1, 2, 2, 2, 3, 3, 5]),
+    lingers: random.chance(0.1),
+  }
+}
+
+/** Most faults are short. Others last about as long as the grace period, where the two sides may disagree, or much longer. */
+function drawFaultMs(random: Random): number {
+  const [leastMs, mostMs] = random.pick([
+    [20, 500],
+    [500, 3_000],
+    [500, 3_000],
+    [500, 3_000],
+    [3_000, 15_000],
+    [3_000, 15_000],
+    [20_000, 36_000],
+    [36_000, 70_000],
+  ] as const)
+  return leastMs + random.below(mostMs - leastMs)
+}
+
+export class Schedule implements Stage {
+  readonly world: World
+  readonly log: Stage['log']
+  readonly #product: Product
+  readonly #random: Random
+  readonly #setting: ReturnType<typeof drawSetting>
+  readonly #edge: Edge
+  readonly #pages: Page[] = []
+  readonly #clients: Client[] = []
+  readonly #faults: Faults
+  readonly #contract: Contract
+  readonly #workloads: readonly FeatureWorkload[]
+  readonly #counts: Record<string, number> = {}
+  #violation: Unmet | undefined
+  /** When the last planned action happens. */
+  #busyUntilMs = 0
+
+  constructor(
+    seed: number,
+    product: Product,
+    features: readonly SimulatedFeature[],
+    print?: (line: string) => void,
+  ) {
+    const world = new World(seed)
+    this.world = world
+    this.log =
+      print &&
+      ((who, what) => print(`${(world.passedMs / 1_000).toFixed(3).padStart(8)}  ${who.padEnd(5)} ${what}`))
+    this.#product = product
+    this.#random = world.random('schedule')
+    this.#setting = drawSetting(this.#random)
+    resetPeerConnections()
+    this.#edge = new Edge(this, product)
+    this.#faults = new Faults(this, this.#edge, this.#pages)
+    this.#contract = new Contract(this, this.#faults)
+    this.#workloads =
+      this.#setting.size >= SMALL_ROOM_PEERS_MAX
+        ? []
+        : features.flatMap(
+            (feature, at) => feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
+          )
+  }
+
+  violation(rule: string, what: string): void {
+    this.log?.('', `VIOLATION: ${rule}: ${what}`)
+    this.#violation ??= [rule, what]
+  }
+
+  count(what: string): void {
+    this.#counts[what] = (this.#counts[what] ?? 0) + 1
+  }
+
+  async play(): Promise<Outcome> {
+    const { world } = this
+    const { size, faultCount, lingers } = this.#setting
+    this.log?.('', `seed ${world.seed}: ${JSON.stringify(this.#setting)}`)
+    this.count(size >= SMALL_ROOM_PEERS_MAX ? 'schedules with large rooms' : 'schedules with small rooms')
+    for (let made = 0; made < size; made++) this.#plan(this.#random.below(600), () => this.#addClient())
+    let atMs = this.#random.pick([0, 1_500, 1_500, 4_000])
+    this.#planActions(atMs, 2_000, 6)
+    for (let planned = 0; planned < faultCount; planned++)
+      atMs = this.#planFault(atMs + this.#random.below(2_500))
+    do await this.#run(this.#busyUntilMs - world.nowMs)
+    while (this.#busyUntilMs > world.nowMs && this.#violation === undefined)
+    await this.#converge()
+    if (lingers) await this.#run(RECONNECT_GRACE_MS + 10_000)
+    for (const client of this.#clients) client.page.after(0, () => this.#probe(client))
+    await this.#converge()
+    if (this.#violation === undefined) this.#contract.checkOutcomes()
+    await this.#closeAll()
+    await promisesKept() // Node reports unhandled rejections only now.
+    const counts = {
+      ...this.#counts,
+      'simulated events': world.ran,
+      'simulated seconds': Math.round(world.passedMs / 1_000),
+    }
+    return { violation: this.#violation, counts }
+  }
+
+  // ---- what happens ----------------------------------------------------------------------------------------------------
+
+  #plan(afterMs: number, run: () => void): void {
+    this.#busyUntilMs = Math.max(this.#busyUntilMs, this.world.nowMs + afterMs)
+    this.world.after(afterMs, run)
+  }
+
+  #planActions(fromMs: number, overMs: number, count: number, favourite?: () => Client | undefined): void {
+    for (let planned = 0; planned < count; planned++)
+      this.#plan(Math.max(0, fromMs + this.#random.below(overMs)), () => {
+        const client = (this.#random.chance(0.4) && favourite?.()) || this.#someClient()
+        if (client !== undefined && !client.page.isAsleep) client.page.run(() => this.#act(client))
+      })
+  }
+
+  /** Returns the time from which the next fault is planned. It overlaps with this one in a third of the cases. */
+  #planFault(atMs: number): number {
+    const random = this.#random
+    const fault = random.pick(FAULTS)
+    const ms = fault === 'clock jump' || fault === 'hibernation' ? 1_000 : drawFaultMs(random)
+    let victim: Client | undefined
+    this.#plan(atMs, () => {
+      victim = this.#someClient()
+      if (victim !== undefined) this.#faults.inject(fault, victim.page, ms)
+    })
+    this.#planActions(atMs - 100, 200, 2, () => victim)
+    this.#planActions(atMs, ms, ms > 10_000 ? 8 : 3, () => victim)
+    this.#planActions(atMs + ms, Math.min(ms, 5_000) + 500, 3, () => victim)
+    return atMs + (random.chance(0.33) ? random.below(ms) : ms)
+  }
+
+  #someClient(): Client | undefined {
+    const running = this.#clients.filter(({ isRunning }) => isRunning)
+    return running.length === 0 ? undefined : this.#random.pick(running)
+  }
+
+  #addClient(): void {
+    const random = this.#random
+    const { cryptoMs, downloadMs, hasWrongDates, directShare, rooms } = this.#setting
+    const page = new Page(`c${this.#pages.length}`, this, this.#edge)
+    const client = new Client(page, this.#contract)
+    const relayOnly = !random.chance(directShare)
+    Object.assign(page, { cryptoMs, downloadMs })
+    if (hasWrongDates) page.dateErrorMs = random.pick([0, 20_000, 600_000, 86_400_000]) * random.pick([1, -1])
+    this.#pages.push(page)
+    this.#clients.push(client)
+    page.run(async () => {
+      client.log(`connects, with relayOnly ${relayOnly} and a date that is wrong by ${page.dateErrorMs} ms`)
+      client.waypost = await this.#product.connect('https://edge.test', { relayOnly })
+      this.#contract.clients.set(client.waypost.id, client)
+      for (const name of rooms) this.#join(client, name)
+      for (const workload of this.#workloads) workload.connected(client)
+    })
+  }
+
+  #join(client: Client, name: string): void {
+    const { password, hasLateListeners } = this.#setting
+    if (!client.isRunning || client.lastVisit(name)?.endedAtMs === NEVER) return
+    const listensAfterMs = hasLateListeners ? this.#random.below(4_000) : 0
+    new Visit(client, { name, password: name === 'main' ? password : undefined, listensAfterMs })
+  }
+
+  #act(client: Client): void {
+    const random = this.#random
+    const name = random.pick(this.#setting.rooms)
+    const visit = client.lastVisit(name)
+    if (random.chance(this.#setting.churnShare)) return this.#churn(client, visit)
+    if (this.#workloads.length > 0 && random.chance(0.6)) return random.pick(this.#workloads).act(client)
+    if (!visit?.isOpen) return this.#join(client, name)
+    if (random.chance(0.2)) return visit.updatePresence()
+    // Messages that follow each other at once test the order. A flood exceeds what a receiver holds for a listener that comes late.
+    const isFlood =
+      this.#setting.hasLateListeners && this.#setting.size < SMALL_ROOM_PEERS_MAX && random.chance(0.02)
+    const lane = { channel: random.pick(CHANNELS), priority: random.chance(0.9) ? 'normal' : 'high' } as const
+    if (isFlood)
+      for (let sent = 0; sent < 130; sent++)
+        visit.send({
+          ...this.#drawMessage(visit),
+          ...lane,
+          kind: 'send',
+          to: visit.room?.peers[0],
+          bytes: 0,
+          workMs: 0,
+        })
+    else
+      for (let left = random.pick([1, 1, 2, 3]); left > 0; left--)
+        visit.send({ ...this.#drawMessage(visit), ...lane })
+  }
+
+  #drawMessage(visit: Visit): MessagePlan {
+    const random = this.#random
+    const peers = visit.room?.peers ?? []
+    const to = peers.length > 0 && random.chance(0.6) ? random.pick(peers) : undefined
+    const kind = to === undefined || random.chance(0.6) ? 'send' : random.chance(0.85) ? 'request' : 'stream'
+    return {
+      kind,
+      to,
+      channel: 'chat',
+      priority: 'normal',
+      timeoutMs: random.chance(0.15) ? random.pick([300, 2_000, 12_000, 45_000]) : undefined,
+      bytes: random.chance(0.01) ? 70_000 : random.below(40),
+      workMs: kind === 'request' && random.chance(0.5) ? random.below(2_500) : 0,
+    }
+  }
+
+  #churn(client: Client, visit: Visit | undefined): void {
+    const random = this.#random
+    const { page } = client
+    const event = random.pick(['rejoin', 'rejoin', 'leave', 'close', 'crash', 'arrive'] as const)
+    this.count(`churn: ${event}`)
+    if (event === 'rejoin' || event === 'leave') {
+      if (!visit?.isOpen) return
+      visit.leave()
+      if (event === 'leave') return
+      if (random.chance(0.3)) return this.#join(client, visit.name)
+      return this.#plan(random.below(3_000), () => page.run(() => this.#join(client, visit.name)))
+    }
+    if (event === 'close') client.close()
+    if (event === 'crash') {
+      const isNoticed = random.chance(0.7)
+      client.log(`CRASHES, and its sockets ${isNoticed ? 'are reset' : 'go silent'}`)
+      client.crash()
+      page.breakConnections({ page: false, edge: isNoticed })
+      directPathDisturbed(page)
+    }
+    if (event === 'arrive' || random.chance(0.7)) this.#plan(random.below(2_000), () => this.#addClient())
+  }
+
+  #probe(client: Client): void {
+    if (this.#setting.size >= SMALL_ROOM_PEERS_MAX && this.#random.chance(0.6)) return
+    for (const visit of client.visits) {
+      if (!visit.isOpen) continue
+      const plan = {
+        kind: 'send',
+        channel: 'chat',
+        priority: 'normal',
+        timeoutMs: undefined,
+        bytes: 0,
+        workMs: 0,
+      } as const
+      const peers = visit.room?.peers ?? []
+      visit.send({ ...plan, to: undefined })
+      if (peers.length > 0) visit.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
+    }
+  }
+
+  // ---- running ---------------------------------------------------------------------------------------------------------
+
+  /** Runs the world for this long, or until a guarantee is broken. */
+  #run(ms: number): Promise<void> {
+    const { world } = this
+    const untilMs = world.nowMs + Math.max(0, ms)
+    let eventsAtOnce = 0
+    return new Promise((resolve) => {
+      // Node runs a tick that a microtask has queued when all microtasks are done. That is far cheaper than a turn of its event loop.
+      const afterMicrotasks = () => process.nextTick(step)
+      const step = () => {
+        const beforeMs = world.nowMs
+        this.#contract.checkViews()
+        if (this.#violation !== undefined || !world.step(untilMs)) return resolve()
+        eventsAtOnce = world.nowMs === beforeMs ? eventsAtOnce + 1 : 0
+        if (eventsAtOnce > EVENTS_AT_ONCE_MAX) this.violation('endless loop', 'time stands still')
+        void RESOLVED.then(afterMicrotasks)
+      }
+      void RESOLVED.then(afterMicrotasks)
+    })
+  }
+
+  async #converge(): Promise<void> {
+    const { world } = this
+    const deadlineMs = Math.max(world.nowMs, this.#faults.recoveredAtMs) + CONVERGE_MS
+    await this.#run(this.#faults.healedAtMs - world.nowMs)
+    for (let waitMs = 300; this.#violation === undefined; waitMs = Math.min(2 * waitMs, 3_000)) {
+      await this.#run(waitMs)
+      const unmet = this.#workloads.reduce(
+        (first, workload) => first ?? workload.unmet(),
+        this.#contract.unmet(),
+      )
+      if (unmet === undefined) return
+      if (world.nowMs > deadlineMs) this.violation(...unmet)
+    }
+  }
+
+  async #closeAll(): Promise<void> {
+    for (const client of this.#clients) client.page.after(0, () => client.isRunning && client.close())
+    await this.#run(CLOSE_MS)
+    const unsettled = this.#contract.unmet()
+    if (this.#violation !== undefined) return
+    if (unsettled !== undefined) this.violation(...unsettled)
+    for (const page of this.#pages) {
+      const { name, isDead, timers, connections } = page
+      if (isDead) continue
+      const timer = [...timers].find(({ keepsAlive, repeats }) => keepsAlive || repeats)
+      if (timer !== undefined)
+        this.violation(
+          'timer after close',
+          `${name} has a timer of ${timer.delayMs} ms ${timer.origin ?? ''}`,
+        )
+      if (openPeerConnections(page).length + connections.size > 0)
+        this.violation('connection after close', `${name} has one left`)
+    }
+  }
+}
+
+const RESOLVED = Promise.resolve()

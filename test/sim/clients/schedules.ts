@@ -1,0 +1,100 @@
+// Plays schedules of whole clients with consecutive seeds. The seeds that fail are written to failing-seeds.json, and `npm test` plays them
+// again. Commit that file together with the fix.
+
+import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { root } from '../../../scripts/paths.ts'
+import type { LongRun } from '../../support/long-run.ts'
+import { loadProduct } from './bundle.ts'
+import type { SimulatedFeature } from './feature.ts'
+import { PLATFORM } from './platform.ts'
+import { type Outcome, type Product, Schedule } from './schedule.ts'
+
+const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
+const PROGRESS_MS = 10_000
+/** One bug may fail thousands of schedules. A long run prints and keeps only this many for each broken rule. */
+const SEEDS_PER_RULE = 3
+
+const CORE_ENTRY = `
+  import { SignalingRoom } from './durable-objects/core/signaling-room.ts'
+  import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
+  import { roomRoutes } from './workers/core/routes/rooms.ts'
+  export { connect } from './client/connect.ts'
+  export { settings } from './workers/core/settings/settings.ts'
+  export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }
+  export const objects = { ROOMS: SignalingRoom }
+`
+
+let loading: Promise<readonly [Product, readonly SimulatedFeature[]]> | undefined
+
+async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> {
+  const paths = globSync('test/*/client-simulation.ts', { cwd: root }).sort()
+  const features = await Promise.all(
+    paths.map(async (path): Promise<SimulatedFeature> => (await import(join(root, path))).feature),
+  )
+  const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
+  return [(await loadProduct(entry, PLATFORM)) as Product, features]
+}
+
+export const failingSeeds = (): number[] => JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
+
+/** Plays one schedule. With `print`, it also tells what happens, line by line. Schedules must not run concurrently. */
+export async function playClients(seed: number, print?: (line: string) => void): Promise<Outcome> {
+  loading ??= load()
+  const schedule = new Schedule(seed, ...(await loading), print)
+  const unhandled = (error: unknown) =>
+    schedule.violation('unhandled rejection', `${(error as Error)?.stack ?? error}`)
+  const { stackTraceLimit } = Error
+  // The product creates many errors that nobody reads, and their stacks are costly.
+  if (print === undefined) Error.stackTraceLimit = 0
+  process.on('unhandledRejection', unhandled)
+  try {
+    return await schedule.play()
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit
+    process.off('unhandledRejection', unhandled)
+  }
+}
+
+export const clientSchedules: LongRun = {
+  size: 100_000,
+  async run(size, { seed: first, print }) {
+    const faults: string[] = []
+    const totals: Record<string, number> = {}
+    const add = (name: string, count: number) => {
+      totals[name] = (totals[name] ?? 0) + count
+      return totals[name]
+    }
+    const before = process.cpuUsage()
+    let printedAtMs = performance.now()
+    for (let seed = first; seed < first + size; seed++) {
+      const { violation, counts } = await playClients(seed)
+      for (const [name, count] of Object.entries(counts)) add(name, count)
+      if (
+        violation !== undefined &&
+        add('failed', 1) &&
+        add(`failed: ${violation[0]}`, 1) <= SEEDS_PER_RULE
+      ) {
+        faults.push(`seed ${seed}: ${violation.join(': ')}`)
+        print(faults.at(-1) as string)
+        writeFileSync(FAILING_SEEDS, `${JSON.stringify([...new Set([...failingSeeds(), seed])])}\n`)
+      }
+      if (performance.now() - printedAtMs < PROGRESS_MS) continue
+      printedAtMs = performance.now()
+      print(`${seed - first + 1} of ${size} schedules, ${totals.failed ?? 0} failed`)
+    }
+    const { user, system } = process.cpuUsage(before)
+    const sorted = Object.fromEntries(Object.entries(totals).sort())
+    return {
+      faults,
+      counts: { ...sorted, 'CPU ms per schedule': ((user + system) / 1_000 / size).toFixed(1) },
+    }
+  },
+}
+
+export const clientTrace: LongRun = {
+  async run(_size, { seed, print }) {
+    const { violation } = await playClients(seed, print)
+    return { faults: violation === undefined ? [] : [violation.join(': ')], counts: {} }
+  },
+}

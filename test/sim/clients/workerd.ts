@@ -1,0 +1,270 @@
+// The edge in the simulation: the Worker's real route handlers and the real Durable Object classes, on an imitation of workerd. An object
+// hibernates as on the platform: its instance is discarded, and only its sockets, their attachments, its storage and its alarm remain.
+// The Worker's middleware (rate limits, metrics and circuit breakers) is left out.
+
+import { KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
+import { TEST_SECRET } from '../../support/passes.ts'
+import { type FakeRequest, FakeResponse } from './http.ts'
+import { Realm, resetEdgeModules, type Stage } from './realm.ts'
+
+/** The platform evicts an object that has had no event for this long. */
+const HIBERNATE_AFTER_MS = 10_000
+
+type Instance = Readonly<Record<string, ((...values: unknown[]) => unknown) | undefined>>
+export type ObjectClass = new (ctx: object, env: object) => Instance
+export type Routes = Readonly<Record<string, { handler(context: object): Promise<FakeResponse> }>>
+
+/** The parts of the bundled product that make up the edge. */
+export interface EdgeCode {
+  readonly routes: Routes
+  /** By the name of their binding. */
+  readonly objects: Readonly<Record<string, ObjectClass>>
+  settings(env: object): object
+}
+
+interface ClientEnd {
+  message(data: string | ArrayBuffer): void
+  close(code: number, reason: string): void
+}
+
+const copyOf = (value: unknown) =>
+  value instanceof Uint8Array ? value.slice() : value && structuredClone(value)
+
+/** The edge's end of a WebSocket. */
+export class ServerSocket {
+  readonly bufferedAmount = 0
+  object: DurableObjectHost | undefined
+  tags: readonly string[] = []
+  pingedAtMs: number | undefined
+  #attachment: unknown = null
+  #client: ClientEnd | undefined
+  /** What was sent before the response to the upgrade. */
+  readonly #early: ((client: ClientEnd) => void)[] = []
+  #isClosed = false
+
+  accept(): void {}
+
+  send(data: string | Uint8Array): void {
+    if (this.#isClosed) throw new TypeError("Can't call WebSocket send() after close()")
+    const message = typeof data === 'string' ? data : data.slice().buffer
+    if (this.#client === undefined) this.#early.push((client) => client.message(message))
+    else this.#client.message(message)
+  }
+
+  close(code = 1005, reason = ''): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    if (this.#client === undefined) this.#early.push((client) => client.close(code, reason))
+    else this.#client.close(code, reason)
+  }
+
+  serializeAttachment(value: unknown): void {
+    this.#attachment = copyOf(value)
+  }
+
+  deserializeAttachment(): unknown {
+    return copyOf(this.#attachment)
+  }
+
+  attach(client: ClientEnd): void {
+    this.#client = client
+    for (const send of this.#early.splice(0)) send(client)
+  }
+
+  /** The platform answers pings without waking the object. */
+  pinged(): void {
+    if (this.#isClosed) return
+    this.pingedAtMs = this.object?.nowMs
+    this.send(KEEP_ALIVE_PONG)
+  }
+
+  received(message: string | ArrayBufferLike): void {
+    if (this.object?.sockets.has(this)) this.object.call('webSocketMessage', this, message)
+  }
+
+  closedByClient(code: number, reason: string): void {
+    this.#ended(code, reason, true)
+  }
+
+  broke(): void {
+    this.#isClosed = true
+    this.#ended(1006, '', false)
+  }
+
+  #ended(code: number, reason: string, wasClean: boolean): void {
+    if (this.object?.sockets.delete(this)) this.object.call('webSocketClose', this, code, reason, wasClean)
+  }
+}
+
+/** Both ends are one object here, because the product only hands the client's end back in its response. */
+export class FakeWebSocketPair {
+  readonly 0 = new ServerSocket()
+  readonly 1 = this[0]
+}
+
+class DurableObjectHost {
+  readonly sockets = new Set<ServerSocket>()
+  readonly #edge: Edge
+  readonly #name: string
+  readonly #class: ObjectClass
+  readonly #stored = new Map<string, unknown>()
+  #instance: Instance | undefined
+  #activeAtMs = 0
+  #alarmAtMs: number | null = null
+
+  constructor(edge: Edge, name: string, objectClass: ObjectClass) {
+    this.#edge = edge
+    this.#name = name
+    this.#class = objectClass
+  }
+
+  get nowMs(): number {
+    return this.#edge.stage.world.nowMs
+  }
+
+  call(method: string, ...values: unknown[]): unknown {
+    if (this.nowMs - this.#activeAtMs >= HIBERNATE_AFTER_MS) this.hibernate()
+    this.#activeAtMs = this.nowMs
+    this.#instance ??= new this.#class(this.#context(), this.#edge.env)
+    return this.#instance[method]?.(...values)
+  }
+
+  /** A pending timer keeps an object awake. Here it keeps all of them awake, because they share one realm. */
+  hibernate(): void {
+    if (this.#instance === undefined || this.#edge.realm.timers.size > 0) return
+    this.#instance = undefined
+    this.#edge.stage.count('hibernations')
+    this.#edge.stage.log?.('edge', `  ${this.#name.slice(0, 40)} has hibernated`)
+  }
+
+  crash(): void {
+    this.#instance = undefined
+    this.sockets.clear()
+  }
+
+  #context(): object {
+    const stored = this.#stored
+    const kv = {
+      get: (key: string) => copyOf(stored.get(key)),
+      put: (key: string, value: unknown) => void stored.set(key, copyOf(value)),
+      delete: (key: string) => stored.delete(key),
+      list: ({ prefix = '' } = {}) =>
+        [...stored.keys()]
+          .filter((key) => key.startsWith(prefix))
+          .sort()
+          .map((key) => [key, kv.get(key)]),
+    }
+    return {
+      id: { name: this.#name, toString: () => '000000' },
+      storage: {
+        kv,
+        getAlarm: async () => this.#alarmAtMs,
+        setAlarm: async (atMs: number) => this.#setAlarm(atMs),
+      },
+      acceptWebSocket: (socket: ServerSocket, tags: readonly string[] = []) => {
+        socket.object = this
+        socket.tags = tags
+        this.sockets.add(socket)
+      },
+      getWebSockets: (tag?: string) =>
+        [...this.sockets].filter(({ tags }) => tag === undefined || tags.includes(tag)),
+      getTags: (socket: ServerSocket) => socket.tags,
+      setWebSocketAutoResponse: () => {},
+      getWebSocketAutoResponseTimestamp: ({ pingedAtMs }: ServerSocket) =>
+        pingedAtMs ? new Date(pingedAtMs) : null,
+      blockConcurrencyWhile: (work: () => unknown) => work(),
+      waitUntil: () => {},
+    }
+  }
+
+  #setAlarm(atMs: number): void {
+    this.#alarmAtMs = atMs
+    this.#edge.stage.world.at(atMs, () =>
+      this.#edge.realm.run(() => {
+        if (this.#alarmAtMs !== atMs) return
+        this.#alarmAtMs = null
+        this.call('alarm')
+      }),
+    )
+  }
+}
+
+export class Edge {
+  readonly stage: Stage
+  readonly env: Record<string, unknown> = {
+    PASS_SECRET: TEST_SECRET,
+    STAMP_BITS: 0,
+    REPORT_EVERY_MS: 0,
+    ICE_SERVERS: '[]',
+  }
+  readonly connections = new Set<{ break(noticedBy: { page: boolean; edge: boolean }): void }>()
+  realm: Realm
+  /** Until then, new connections fail at once. */
+  downUntilMs = 0
+  readonly #code: EdgeCode
+  readonly #objects = new Map<string, DurableObjectHost>()
+  #starts = 0
+
+  constructor(stage: Stage, code: EdgeCode) {
+    this.stage = stage
+    this.#code = code
+    this.realm = this.#start()
+    for (const [binding, objectClass] of Object.entries(code.objects))
+      this.env[binding] = { getByName: (name: string) => this.#stub(binding, name, objectClass) }
+  }
+
+  /** Runs the handler of a GET route, with as much of hono's context as the handlers use. */
+  async answer(request: FakeRequest, url: URL): Promise<FakeResponse> {
+    const [, version, kind, room] = url.pathname.split('/')
+    const route = this.#code.routes[`GET /${version}/${kind}${room === undefined ? '' : '/:room'}`]
+    if (route === undefined) throw new Error(`the simulation has no route for ${url.pathname}`)
+    const query = (name: string) => url.searchParams.get(name) ?? undefined
+    const variables: Record<string, unknown> = {
+      network: query('network'),
+      features: [],
+      settings: this.#code.settings(this.env),
+    }
+    return route.handler({
+      env: this.env,
+      req: {
+        raw: request,
+        url: request.url,
+        query,
+        param: () => decodeURIComponent(room ?? ''),
+        header: (name: string) => request.headers.get(name) ?? undefined,
+      },
+      get: (name: string) => variables[name],
+      set: (name: string, value: unknown) => Object.assign(variables, { [name]: value }),
+      json: (body: unknown, status: number) => new FakeResponse(JSON.stringify(body), { status }),
+    })
+  }
+
+  hibernate(): void {
+    for (const object of this.#objects.values()) object.hibernate()
+  }
+
+  /** Kills the process. Its connections are reset, and only the storage of objects survives. */
+  restart(downMs: number): void {
+    this.downUntilMs = Math.max(this.downUntilMs, this.stage.world.nowMs + downMs)
+    this.realm.isDead = true
+    for (const connection of [...this.connections]) connection.break({ page: true, edge: false })
+    for (const object of this.#objects.values()) object.crash()
+    this.realm = this.#start()
+  }
+
+  #start(): Realm {
+    resetEdgeModules()
+    return new Realm(`edge ${++this.#starts}`, this.stage)
+  }
+
+  #stub(binding: string, name: string, objectClass: ObjectClass): object {
+    const key = `${binding} ${name}`
+    const object = this.#objects.get(key) ?? new DurableObjectHost(this, name, objectClass)
+    this.#objects.set(key, object)
+    const methodOf =
+      (method: string) =>
+      async (...values: unknown[]) =>
+        object.call(method, ...values)
+    return new Proxy({}, { get: (_, method: string) => (method === 'then' ? undefined : methodOf(method)) })
+  }
+}
