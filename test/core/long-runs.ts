@@ -1,5 +1,7 @@
 // The long runs of rooms and links.
 
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
@@ -25,6 +27,16 @@ function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongR
   return (size) => vitest([`test/core/${file}.test.ts`], { [variable]: size })
 }
 
+function repeatProperties(times: number, firstSeed: number): LongRunResult {
+  const files = globSync('test/**/*.test.ts', { cwd: root }).filter((path) =>
+    /from '(fast-check|\.\/properties\.ts)'/.test(readFileSync(join(root, path), 'utf8')),
+  )
+  for (let seed = firstSeed; seed < firstSeed + times; seed++)
+    if (vitest(['--project', 'machines', ...files], { PROPERTY_SEED: seed }).faults.length > 0)
+      return { faults: [`a property failed with PROPERTY_SEED=${seed}`], counts: {} }
+  return { faults: [], counts: {} }
+}
+
 export const runs: LongRuns = {
   /** Random schedules of whole clients under faults, checked against docs/guarantees.md. */
   clients: clientSchedules,
@@ -34,11 +46,8 @@ export const runs: LongRuns = {
   links: { size: 10_000, run: (count, options) => playSchedules('town', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
-  /** Runs each random property of all machines with a new seed, for up to this many milliseconds. */
-  properties: {
-    size: 10_000,
-    run: (ms, { seed }) => vitest(['--project', 'machines'], { PROPERTY_MS: ms, PROPERTY_SEED: seed }),
-  },
+  /** Runs the property tests of all machines this many times, each time with another seed. */
+  properties: { size: 10, run: (times, { seed }) => repeatProperties(times, seed) },
   /** Sends this many times as many hostile frames to a room as `npm test`. */
   fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
   /** Joins this many members to one room. */

@@ -11,7 +11,6 @@ import type { NodeClaim } from '../../protocol/dht/records/announcement.ts'
 import { checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../protocol/mesh/crypto/node-id.ts'
 import { hex } from '../core/crypto/golden.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
-import { ASYNC_LIMIT } from '../support/properties.ts'
 
 const NOW = 1_800_000_000_000
 const ERA = 2_976
@@ -97,7 +96,7 @@ describe('node id', () => {
       fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (stamp) => {
         expect(await placed(ANN, { era: ERA, stamp }, NOW, 32)).toBeUndefined()
       }),
-      { numRuns: 200, ...ASYNC_LIMIT },
+      { numRuns: 200 },
     )
   })
 

@@ -8,7 +8,7 @@ import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { createServer } from 'node:net'
+import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { portOf, workerBundle } from '../../bench/server.ts'
@@ -201,17 +201,32 @@ const edge :Workerd.Worker = (
 }
 
 /** The system gives outgoing sockets ports from 32768 on. Such a socket could take our port before we listen, or during a restart. */
+const FIRST_PORT = 20_000
+const PORTS = 6_000
+
+/**
+ * Returns a port that is free, and that no other test is given while this process runs. A test can leave it unused to stand for an edge
+ * that is down, or restart an edge on it. The reservation is a listener on a companion port, which the system releases with the process.
+ */
 export async function freePort(): Promise<number> {
-  const port = randomInt(20_000, 32_768)
-  const probe = createServer().listen(port, '127.0.0.1')
-  try {
-    await once(probe, 'listening')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return freePort()
-    throw error
-  }
+  const port = FIRST_PORT + randomInt(PORTS)
+  const reservation = await listenOn(port + PORTS)
+  const probe = reservation?.unref() && (await listenOn(port))
+  if (probe === undefined) return freePort()
   await once(probe.close(), 'close')
   return port
+}
+
+/** Resolves to undefined if the port is in use. */
+async function listenOn(port: number): Promise<Server | undefined> {
+  const server = createServer((socket) => socket.destroy()).listen(port, '127.0.0.1')
+  try {
+    await once(server, 'listening')
+    return server
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return undefined
+    throw error
+  }
 }
 
 /** Returns a module with the exports of `entry`, and the object classes that it leaves out. */

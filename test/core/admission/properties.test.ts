@@ -11,7 +11,6 @@ import { PASS_REQUEST_BYTES } from '../../../protocol/core/crypto/admission/pass
 import { isStamped, leadingZeros } from '../../../protocol/core/crypto/admission/proof-of-work.ts'
 import { sha256Block, stampSearcher } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
 import { ADMISSION_REFUSALS } from '../../../protocol/core/crypto/admission/refusals.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
@@ -49,7 +48,7 @@ it('pass request: random bytes after a valid challenge are refused', async () =>
       body.set(rest, 32)
       expect(['wrong-signature', 'spent']).toContain(await decide(desk, body))
     }),
-    { numRuns: 20, ...ASYNC_LIMIT },
+    { numRuns: 20 },
   )
 })
 
@@ -106,7 +105,7 @@ it('proof of work: the platform’s SHA-256 accepts the nonces that the searcher
         if (bits === 10) expect(await isStamped(hash, stamped, elsewhere, stamp)).toBe(false)
       },
     ),
-    { numRuns: 30, ...ASYNC_LIMIT },
+    { numRuns: 30 },
   )
 })
 

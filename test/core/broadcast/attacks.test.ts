@@ -14,7 +14,6 @@ import { SenderChain } from '../../../protocol/core/crypto/broadcast/sender-chai
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import {
@@ -345,7 +344,7 @@ describe('random bytes', () => {
           await bob.waits(50)
         },
       ),
-      { numRuns: 500, ...ASYNC_LIMIT },
+      { numRuns: 500 },
     )
     expect(bob.said.filter((said) => said === 'hello')).toEqual([])
     const carol = members[2]

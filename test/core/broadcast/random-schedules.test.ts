@@ -8,7 +8,6 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 import { idOf, Member } from './members.ts'
 
@@ -279,7 +278,7 @@ describe('random schedules', () => {
         delivered += expectComplete(course)
         await expectNothingForNewcomers(course)
       }),
-      { numRuns: 80, ...ASYNC_LIMIT },
+      { numRuns: 80 },
     )
     // A busy machine does fewer runs.
     expect(delivered / runs).toBeGreaterThan(5)
@@ -300,7 +299,7 @@ describe('random schedules', () => {
         for (const { member } of course.participants) heard += member.heard.length
         await expectNothingForNewcomers(course)
       }),
-      { numRuns: 80, ...ASYNC_LIMIT },
+      { numRuns: 80 },
     )
     expect(heard / runs).toBeGreaterThan(5)
   })

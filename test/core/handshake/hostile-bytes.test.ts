@@ -7,7 +7,6 @@ import { encodeBinding } from '../../../protocol/core/crypto/handshake/channel-b
 import { LENGTH, typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
 import { PathJoiner, readJoining } from '../../../protocol/core/crypto/handshake/path-joiner.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { type Cast, cast, dial, drop, flipped, listen, m2Of, meet, patched, RELAY } from './peer-pair.ts'
 
@@ -116,7 +115,7 @@ describe('random bytes', () => {
         expect((await joins.receive(bytes, RELAY)).kind).toBe('drop')
         expect((await join?.receive(bytes))?.kind).toBe('drop')
       }),
-      { numRuns: 300, ...ASYNC_LIMIT },
+      { numRuns: 300 },
     )
   })
 

@@ -13,7 +13,6 @@ import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../protocol/core/crypt
 import { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
 import { STEP_MS, STEP_RECORDS } from '../../../protocol/core/crypto/records/sender.ts'
 import { type Backend, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'
@@ -104,7 +103,7 @@ describe('record', () => {
         for (const channel of [CONTROL, GOSSIP])
           expect((await bob.layer.open(channel, bytes, 0)).kind).toBe('drop')
       }),
-      { numRuns: 300, ...ASYNC_LIMIT },
+      { numRuns: 300 },
     )
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })

@@ -10,7 +10,6 @@ import {
   entryEncryption,
 } from '../../../protocol/core/crypto/storage/entry-encryption.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 
 const keeping = { subtle: crypto.subtle as unknown as Subtle, suite: fixedSuite('storage') }
@@ -44,7 +43,7 @@ describe('place of a key', () => {
         expect((await one.placeOf(a)) === (await one.placeOf(b))).toBe(a === b)
         if (!/^[\d/]*$/.test(a)) expect(await other.placeOf(a)).not.toBe(await one.placeOf(a))
       }),
-      { numRuns: 100, ...ASYNC_LIMIT },
+      { numRuns: 100 },
     )
   })
 
@@ -54,7 +53,7 @@ describe('place of a key', () => {
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
         expect((await placeOf(`log/${a}`)) < (await placeOf(`log/${b}`))).toBe(a < b)
       }),
-      { numRuns: 100, ...ASYNC_LIMIT },
+      { numRuns: 100 },
     )
   })
 })

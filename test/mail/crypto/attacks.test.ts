@@ -9,7 +9,6 @@ import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/en
 import { unpackCorrespondence } from '../../../protocol/mail/crypto/serialization.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/handshake/peer-pair.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { acquainted, Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
 
 let suite: Suite
@@ -230,7 +229,7 @@ describe('envelope of any bytes', () => {
         expect((await bob.opens(bytes)).kind).toBe('drop')
         expect(unpackCorrespondence(bytes)).toBeUndefined()
       }),
-      { numRuns: 200, ...ASYNC_LIMIT },
+      { numRuns: 200 },
     )
     for (const envelope of real) expect((await bob.opens(envelope)).kind).toBe('opened')
   }, 30_000)

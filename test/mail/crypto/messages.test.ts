@@ -17,7 +17,6 @@ import {
 import { MAIL_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
 
 let suite: Suite
@@ -172,7 +171,7 @@ describe('correspondence', () => {
           for (const one of [alice, bob]) one.restores(one.kept())
         }
       }),
-      { numRuns: 25, ...ASYNC_LIMIT },
+      { numRuns: 25 },
     )
   }, 60_000)
 })

@@ -29,7 +29,6 @@ import {
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/handshake/peer-pair.ts'
-import { ASYNC_LIMIT } from '../../support/properties.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
 
 let suite: Suite
@@ -296,7 +295,7 @@ describe('publication of any bytes', () => {
         expect(typeof drawn).toBe('string')
         expect(unpackPrekeys(bytes) === undefined).toBe(true)
       }),
-      { numRuns: 200, ...ASYNC_LIMIT },
+      { numRuns: 200 },
     )
   })
 })
