@@ -44,7 +44,7 @@ export const REGISTRY_SHARDS_ASKED_MAX = 256
 /** How long a registry waits for its shards. The Worker waits twice as long for the registry. */
 export const REGISTRY_SHARDS_ANSWER_MS = 1_000
 
-/** Ids in a sketch. Counts of distinct peers are exact below this, and within 3 % above it. */
+/** Ids in a sketch. Counts of distinct peers are exact below this, and have a standard error of 3 % above it. */
 export const SKETCH_MAX = 1_024
 
 /** Points of the history: an hour, at two points a minute. */

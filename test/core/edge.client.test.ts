@@ -107,9 +107,10 @@ describe('real edge', () => {
 describe('pass of a first visitor', () => {
   it('first pass request: is signed for the socket of a room, without an answer from the edge', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
+    vi.useFakeTimers({ toFake: ['Date'] })
     const request = await edge.pass({ room: 'lobby' })
     expect(fromBase64url(request)).toHaveLength(PASS_REQUEST_BYTES)
-    expect(Math.abs((challengeIn(request)?.timeMs ?? 0) - Date.now())).toBeLessThan(2_000)
+    expect(challengeIn(request)?.timeMs).toBe(Math.floor(Date.now() / 1_000) * 1_000)
     expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
   })
 

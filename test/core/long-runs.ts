@@ -1,8 +1,8 @@
 // The long runs of rooms and links.
 
+import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import { playSchedules } from '../sim/play-schedules.ts'

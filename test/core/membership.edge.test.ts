@@ -160,20 +160,23 @@ describe('member that stops pinging', () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
       expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
+      // The room last hears of Bob between these two times.
+      const beganAtMs = Date.now()
       const bob = await RoomSocket.join('vanish')
-      const beganAtMs = performance.now()
       const { address } = await bob.welcomed()
-      while (bob.closed === undefined) {
+      const welcomedAtMs = Date.now()
+      for (;;) {
+        const isOverdue = Date.now() - welcomedAtMs > PRESENCE_TIMEOUT_MS
         alice.sendBytes('ping')
         await alice.nextText()
         alice.send({ kind: 'sweep' })
         await alice.settled()
+        if (alice.frames.some(({ kind }) => kind === 'left')) break
+        expect(isOverdue).toBe(false)
         await scheduler.wait(50)
       }
-      const tookMs = performance.now() - beganAtMs
-      expect(tookMs).toBeGreaterThan(PRESENCE_TIMEOUT_MS)
-      expect(tookMs).toBeLessThan(2 * PRESENCE_TIMEOUT_MS)
-      expect(bob.closed).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
+      expect(Date.now() - beganAtMs).toBeGreaterThanOrEqual(PRESENCE_TIMEOUT_MS)
+      expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
       expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'vanished' })
       expect(alice.closed).toBeUndefined()
     })

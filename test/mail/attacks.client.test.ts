@@ -204,9 +204,9 @@ describe('malicious mailbox', () => {
       return true
     }
     const waypost = await openClient(edge.url, anIdentity())
+    await expect.poll(() => edge.homes).toBeGreaterThan(0)
     await new Promise((resolve) => setTimeout(resolve, 1_500))
     // The pauses begin at half a second and double. Each is random, so attempts come at 0.25, 0.75 and 1.75 s on average.
-    expect(edge.homes).toBeGreaterThan(0)
     expect(edge.homes).toBeLessThan(10)
     const beganMs = performance.now()
     await waypost.close()

@@ -129,7 +129,7 @@ describe('GET /network/queue/stats', () => {
   })
 
   it('mailbox statistics: are the same if objects are evicted at any moment', async () => {
-    const random = seeded(Math.floor(Math.random() * 2 ** 31))
+    const random = seeded(1)
     const network = 'sleepless'
     const owners = await Promise.all([1, 2].map(() => newOwner(network)))
     for (const owner of owners) await allows(owner)

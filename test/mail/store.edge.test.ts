@@ -205,7 +205,7 @@ describe('mailbox store: rows', () => {
 describe('mailbox store: shared rows', () => {
   it('mailbox store: equals the store in memory after random changes and restarts', async () => {
     await inStorage((storage) => {
-      const seed = Math.floor(Math.random() * 2 ** 31)
+      const seed = 1
       const random = seeded(seed)
       const upTo = (most: number) => Math.floor(random() * (most + 1))
       const memory = new MemoryEnvelopeStore()

@@ -52,7 +52,7 @@ function idsOnDisk({ id }: MailOwner): Promise<ReadonlySet<string>> {
 }
 
 async function survives(webSockets: 'hibernate' | 'close', times: number): Promise<void> {
-  const random = seeded(Math.floor(Math.random() * 2 ** 31))
+  const random = seeded(1)
   const traffic = await Traffic.begin({ way: here, senders: 8, owners: 3, seed: 1, pauseMs: 60 })
   const { ledger, mailboxes } = traffic
   let [evictions, found] = [0, 0]

@@ -13,6 +13,7 @@ import {
 } from '../../protocol/network/latency-histogram.ts'
 import { REPORT_SILENT_PERIODS, SKETCH_MAX } from '../../protocol/network/limits.ts'
 import { RoomAggregate } from '../../protocol/network/room-aggregate.ts'
+import { seeded } from '../support/seeded-random.ts'
 import { idOf, summaryOf } from './summaries.ts'
 
 const GOOD: Evidence = { told: true, delivered: 1_000, failed: 0, medianRttMs: 40, p95RttMs: 200 }
@@ -63,13 +64,18 @@ describe('round trips', () => {
 
 describe('number of different peers', () => {
   it('cardinality sketch: counts few peers exactly, many within 10 %, and each peer once', () => {
+    // The estimate has a standard error of 3 %, so about one set of ids in 500 is outside the bound.
+    const random = seeded(1)
     for (const [count, within] of [
       [SKETCH_MAX - 1, 0],
       [50_000, 0.1],
     ] as const) {
       const [one, other, all] = [new SketchMaker(), new SketchMaker(), new SketchMaker()]
       for (let number = 0; number < count; number++) {
-        const id = idNumber(crypto.getRandomValues(new Uint8Array(8)), 0)
+        const id = idNumber(
+          Uint8Array.from({ length: 8 }, () => random() * 256),
+          0,
+        )
         one.add(id, 1)
         if (number % 3 === 0) other.add(id, 0)
       }

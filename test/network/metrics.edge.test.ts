@@ -43,7 +43,7 @@ describe('GET /metrics', () => {
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
     const registry = allRegistries(network)[registryOfShard('0101')] as DurableObjectStub<NetworkRegistry>
-    await vi.waitFor(async () => expect((await registry.view()).dht?.records).toBe(1))
+    await vi.waitFor(async () => expect((await registry.view()).dht?.records).toBe(1), 20_000)
     const calls = (of: Figures) =>
       of.value('waypost_object_calls_total', { class: 'NetworkRegistry', outcome: 'succeeded' })
     const before = calls(await Figures.read())

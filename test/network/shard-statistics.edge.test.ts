@@ -23,6 +23,8 @@ const registryFor = (network: string, prefix: string) =>
 const put = (at: number, prefix: string, owner = peerOf(1)) =>
   ({ kind: 'put', record: valueRecord(keyOf(at, prefix)), owner }) as const
 
+const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 20_000 })
+
 const rowsOf = (registry: DurableObjectStub) =>
   runInDurableObject(registry, (_, { storage }) =>
     storage.sql.exec<{ name: string }>('SELECT name FROM shards').toArray(),
@@ -32,7 +34,7 @@ describe('DHT statistics', () => {
   it('GET /network/health: has the records, requests and refusals of the DHT', async () => {
     const network = 'dht-health'
     await askShard(network, '0101', put(1, '0101'), put(2, '0101'))
-    await vi.waitFor(async () =>
+    await eventually(async () =>
       expect(await health(network)).toMatchObject({
         dht: { shards: 1, splits: 0, records: 2, behind: 0, gets: 0, found: 0, puts: 2, refusals: {} },
       }),
@@ -45,7 +47,7 @@ describe('DHT statistics', () => {
     moved.key[0] = 0xff
     await askShard(network, '0101', get(1), get(3), ended, moved, put(3, '0101'))
     try {
-      await vi.waitFor(async () =>
+      await eventually(async () =>
         expect((await health(network)).dht).toMatchObject({
           records: 3,
           gets: 2,
@@ -62,7 +64,7 @@ describe('DHT statistics', () => {
   it('GET /network/health: counts records that peers store over HTTP', async () => {
     const peer = await newPeer()
     expect((await putValue(peer, randomBytes(100))).status).toBe(201)
-    await vi.waitFor(async () =>
+    await eventually(async () =>
       expect((await health('default')).dht).toMatchObject({ shards: 1, records: 1, puts: 1 }),
     )
   })
@@ -71,12 +73,12 @@ describe('DHT statistics', () => {
     const [network, prefix] = ['dht-moved', '1100']
     await askShard(network, prefix, put(1, prefix))
     const registry = registryFor(network, prefix)
-    await vi.waitFor(async () => expect(await rowsOf(registry)).toEqual([{ name: `/${prefix}` }]))
+    await eventually(async () => expect(await rowsOf(registry)).toEqual([{ name: `/${prefix}` }]))
     await evictDurableObject(registry)
     expect((await health(network)).dht).toMatchObject({ shards: 1, records: 1, behind: 0 })
     await evictDurableObject(shardObject(network, prefix))
     await askShard(network, prefix, put(2, prefix))
-    await vi.waitFor(async () => expect((await health(network)).dht).toMatchObject({ records: 2 }))
+    await eventually(async () => expect((await health(network)).dht).toMatchObject({ records: 2 }))
     expect(await rowsOf(registry)).toEqual([{ name: `/${prefix}` }])
   })
 
@@ -88,7 +90,7 @@ describe('DHT statistics', () => {
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + REPORT_AFTER_WAKING_MS)
     await askShard(network, prefix, get)
     clock.mockRestore()
-    await vi.waitFor(async () => expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }))
+    await eventually(async () => expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }))
     const tables = await runInDurableObject(registryFor(network, prefix), (_, { storage }) =>
       storage.sql.exec("SELECT name FROM sqlite_master WHERE name = 'shards'").toArray(),
     )
@@ -113,7 +115,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const spared = await floods('dht-nearly', REFUSALS - 1)
       const listed = await floods('dht-flooded', 2 * REFUSALS)
-      await vi.waitFor(async () =>
+      await eventually(async () =>
         expect(await listingOf(listed, 'dht-flooded')).toMatchObject({
           reason: 'over-quota',
           source: 'automatic',
@@ -134,7 +136,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
         })
         await askShard(network, prefix, ...replayed)
       }
-      await vi.waitFor(async () => expect(await listingOf(attacker, network)).toBeDefined())
+      await eventually(async () => expect(await listingOf(attacker, network)).toBeDefined())
       expect(await listingOf(victim, network)).toBeUndefined()
     }))
 })

@@ -304,6 +304,7 @@ describe('many messages', () => {
 
   it('many messages: the cost of each does not grow with the queue', () => {
     const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_000)))
-    expect(costOfEach(20_000)).toBeLessThan(5 * little)
+    // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
+    expect(Math.min(costOfEach(20_000), costOfEach(20_000))).toBeLessThan(5 * little)
   })
 })

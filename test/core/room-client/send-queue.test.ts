@@ -227,6 +227,7 @@ describe('waiting frames', () => {
 
   it('waiting frames: the cost of each does not grow with their number', () => {
     const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_500)))
-    expect(costOfEach(30_000)).toBeLessThan(8 * little)
+    // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
+    expect(Math.min(costOfEach(30_000), costOfEach(30_000))).toBeLessThan(8 * little)
   })
 })

@@ -2,7 +2,7 @@
 // and only if no byte has changed.
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
 import { makeBackup, openBackup } from '../../../protocol/core/crypto/storage/backup.ts'
 import {
@@ -79,9 +79,9 @@ describe('locked box', () => {
     const view = new DataView(box.buffer, box.byteOffset)
     for (const rounds of [0, PASSPHRASE_ROUNDS_MAX + 1, 0xffff_ffff]) {
       view.setUint32(0, rounds)
-      const beganMs = performance.now()
+      using derive = vi.spyOn(crypto.subtle, 'deriveBits')
       expect(await unlockBox(keeping, 'open', about, box)).toBeUndefined()
-      expect(performance.now() - beganMs).toBeLessThan(500)
+      expect(derive).not.toHaveBeenCalled()
     }
   })
 })
