@@ -128,7 +128,9 @@ function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
     enforce({ key, value }) {
       // A modified client may have proposed an invalid list. The call fails only if its code cannot be loaded.
       if (key === 'supernodes')
-        configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(() => {})
+        configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
+          host.reportFailure('applying the supernodes'),
+        )
     },
     release: () => void room.leave(),
   }

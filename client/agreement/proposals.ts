@@ -13,6 +13,7 @@ import {
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { checkPeerId, isPeerId } from '../../protocol/core/peer-id.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Limits } from '../core/api/types.ts'
@@ -20,9 +21,6 @@ import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { AgreementOptions, Decision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import type { Member } from './member.ts'
-
-/** Long enough for several leaders. Applications that ask their users need more. */
-const TIMEOUT_MS = 30_000
 
 /** Returns the members as a vertex lists them. */
 export function checkMembers(what: string, members: readonly string[]): string[] {
@@ -59,7 +57,7 @@ export async function within<Result>(
   limits: Limits,
   hint: string | (() => string),
 ): Promise<Result> {
-  const { timeoutMs = TIMEOUT_MS, signal } = limits
+  const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = limits
   const { promise: ended, reject } = Promise.withResolvers<never>()
   const abort = () => reject(new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason }))
   const timer = setTimeout(

@@ -21,7 +21,10 @@ export interface Compute extends Closable {
     vector: Float32Array | readonly number[],
     options?: AverageOptions,
   ): Promise<Float32Array<ArrayBuffer>>
-  /** Runs the task of this name for each input, in the workers of all peers. Resolves to the results, in the order of the inputs. */
+  /**
+   * Runs the task of this name for each input, in the workers of all peers. Resolves to the results, in the order of the inputs.
+   * It times out when no result has arrived for 30 seconds. For slower tasks pass `timeoutMs`, which limits the whole call instead.
+   */
   map<Result = unknown>(
     inputs: readonly unknown[],
     task: string,

@@ -8,10 +8,11 @@ import { WaypostError } from '../../protocol/core/errors.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import type { Listeners } from '../core/api/listeners.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
+import { within } from '../core/features/within.ts'
 import { MachineRunner } from '../core/machine-runner.ts'
 import { checkOptions } from '../core/options.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
-import { hashOf, vectorOf, within } from './calls.ts'
+import { hashOf, vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
 
 export class Averages {
@@ -47,7 +48,9 @@ export class Averages {
     if (!['int8', 'top', false].includes(compress))
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     const vector = vectorOf('average', values, DATA_BYTES_MAX)
-    return within('average', options, this.#peers.closed, async (signal) => {
+    // Without `timeoutMs`, the machine ends the call after a few rounds that stalled.
+    const limits = { ...options, timeoutMs: options.timeoutMs ?? Infinity, closed: this.#peers.closed }
+    return within('average', limits, async (signal) => {
       const tag = (await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))).slice(
         0,
         16,

@@ -1,10 +1,9 @@
-// Helpers for all calls of compute: argument checks, limits and hashes.
+// Helpers for all calls of compute: argument checks and hashes.
 
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../protocol/compute/limits.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import type { Limits } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 
 /** Returns a copy, because the application may change its array during the call. */
@@ -29,37 +28,6 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
 export function checkCount(what: string, count: number, most: number): void {
   if (!Number.isInteger(count) || count < 1 || count > most)
     throw new RangeError(`${what} must be a whole number from 1 to ${most}`)
-}
-
-/** Runs the work. Its signal fires, and the call rejects, at an abort, a timeout, or when compute closes. */
-export async function within<Result>(
-  call: string,
-  { signal, timeoutMs }: Limits,
-  closed: AbortSignal,
-  work: (signal: AbortSignal) => Promise<Result>,
-): Promise<Result> {
-  const ending = new AbortController()
-  const ended = new Promise<never>((_, reject) =>
-    ending.signal.addEventListener('abort', () => reject(ending.signal.reason)),
-  )
-  ended.catch(() => {})
-  const abort = () =>
-    ending.abort(new WaypostError('aborted', `${call} was aborted`, { cause: signal?.reason }))
-  const close = () => ending.abort(closed.reason)
-  const expire = () => ending.abort(new WaypostError('timeout', `${call} did not finish in ${timeoutMs} ms`))
-  const timer = timeoutMs === undefined ? undefined : setTimeout(expire, timeoutMs)
-  signal?.addEventListener('abort', abort)
-  closed.addEventListener('abort', close)
-  try {
-    if (signal?.aborted) abort()
-    if (closed.aborted) close()
-    ending.signal.throwIfAborted()
-    return await Promise.race([ended, work(ending.signal)])
-  } finally {
-    clearTimeout(timer)
-    signal?.removeEventListener('abort', abort)
-    closed.removeEventListener('abort', close)
-  }
 }
 
 export async function hashOf({ suite }: FeatureHost, ...parts: readonly Uint8Array[]): Promise<string> {

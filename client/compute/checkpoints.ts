@@ -15,9 +15,10 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import type { Limits, Transfer, Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
+import { within } from '../core/features/within.ts'
 import { checkOptions } from '../core/options.ts'
 import { type Dht, openDht } from '../dht/index.ts'
-import { vectorOf, within } from './calls.ts'
+import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
 
 /** Begins each checkpoint. So a peer cannot have us keep, and later delete, other content of the DHT. */
@@ -51,22 +52,22 @@ export class Checkpoints {
     // After a reload, the DHT serves what it has stored only once it is used.
     this.#list()
       .then(([first]) => first && this.#dht.providers(first[0]))
-      .catch(() => {})
+      .catch(host.reportFailure('serving stored checkpoints'))
   }
 
   async save(values: unknown, options: Limits = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
     const data = encodeValues(vectorOf('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
-    return within('save', options, this.#peers.closed, async (signal) => {
+    return this.#within('save', options, async (limits) => {
       // The edge itself stores small content.
-      if (bytes.length <= DHT_VALUE_BYTES_MAX) return this.#dht.put(bytes, { signal })
-      const cid = await this.#store(bytes, this.#host.self.id, signal)
+      if (bytes.length <= DHT_VALUE_BYTES_MAX) return this.#dht.put(bytes, limits)
+      const cid = await this.#store(bytes, this.#host.self.id, limits)
       const others = this.#peers.list.map(({ connectionId }) => connectionId)
       const failed: string[] = []
       const copy = async () => {
         for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
-          if (await this.#ask(peer, cid, signal)) return true
+          if (await this.#ask(peer, cid, limits.signal)) return true
           failed.push(peer)
         }
         return false
@@ -84,17 +85,27 @@ export class Checkpoints {
     checkOptions('load', options, ['onProgress', 'timeoutMs', 'signal'])
     if (typeof cid !== 'string' || !/^b[a-z2-7]{58}$/.test(cid))
       throw new TypeError('load: the first argument must be the text that save() returned')
-    return within('load', options, this.#peers.closed, async (signal) => {
-      const data = (await this.#fetch(cid, signal, options.onProgress)).subarray(MAGIC.length)
+    return this.#within('load', options, async (limits) => {
+      const data = (await this.#fetch(cid, limits, options.onProgress)).subarray(MAGIC.length)
       return decodeValues(data, data.length / 4, false) as Vector
     })
   }
 
-  async #fetch(cid: string, signal: AbortSignal, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
+  /** Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer has `KEEP_MS` to make its copy. */
+  #within<Result>(
+    what: string,
+    { timeoutMs, signal }: Limits,
+    work: (limits: Limits & { readonly signal: AbortSignal }) => Promise<Result>,
+  ): Promise<Result> {
+    const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
+    return within(what, limits, (signal) => work({ signal, ...(timeoutMs !== undefined && { timeoutMs }) }))
+  }
+
+  async #fetch(cid: string, limits: Limits, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
     const refuse = () => new RangeError(`load: ${cid} is no checkpoint; use a CID that save() returned`)
     try {
       const bytes = await this.#dht.get(cid, {
-        signal,
+        ...limits,
         onProgress: ({ bytes, total = 0 }) => {
           if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) throw refuse()
           if (total > 0) onProgress?.(bytes / total)
@@ -129,20 +140,23 @@ export class Checkpoints {
     const answer = (isKept: boolean) => this.#peers.send(peer, { kind: 'kept', cid, isKept })
     const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
     if (owner === undefined || downloads.count >= 8) return answer(false)
-    const keep = async (signal: AbortSignal) => this.#store(await this.#fetch(cid, signal), owner, signal)
+    const keep = async (limits: Limits) => this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
     downloads.count++
     downloads.last = downloads.last
-      .then(() => within('keep', { timeoutMs: KEEP_MS }, this.#peers.closed, keep))
+      .then(() => this.#within('keep', { timeoutMs: KEEP_MS }, keep))
       .then(
         () => answer(true),
-        () => answer(false),
+        (error) => {
+          this.#host.reportFailure("keeping a peer's checkpoint")(error)
+          answer(false)
+        },
       )
       .then(() => --downloads.count === 0 && this.#downloads.delete(peer))
   }
 
   /** Makes room first. It deletes the oldest checkpoint of the owner that has most bytes here. */
-  async #store(bytes: Uint8Array, owner: string, signal: AbortSignal): Promise<string> {
+  async #store(bytes: Uint8Array, owner: string, limits: Limits): Promise<string> {
     const { storage } = this.#host
     if (bytes.length <= DHT_VALUE_BYTES_MAX) throw new RangeError('the edge stores small checkpoints')
     const unlock = await storage.lock('checkpoints')
@@ -156,7 +170,7 @@ export class Checkpoints {
         kept.splice(kept.indexOf(evicted), 1)
         await this.#dht.forget(evicted[0])
       }
-      const cid = await this.#dht.put(bytes, { signal })
+      const cid = await this.#dht.put(bytes, limits)
       if (!kept.some(([other]) => other === cid)) kept.push([cid, owner, bytes.length])
       await storage.commit(new Map([['checkpoints', encodeCbor(kept, 'checkpoints')]]))
       return cid

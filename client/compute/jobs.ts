@@ -8,10 +8,11 @@ import { randomU32 } from '../../protocol/core/machine-interface.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import type { Listeners } from '../core/api/listeners.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
-import { MachineRunner } from '../core/machine-runner.ts'
+import { within } from '../core/features/within.ts'
+import { MachineRunner, nowMs } from '../core/machine-runner.ts'
 import { checkOptions } from '../core/options.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
-import { checkCount, within } from './calls.ts'
+import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
 import { SavedResults } from './saved-results.ts'
 
@@ -68,13 +69,22 @@ export class Jobs {
       throw new WaypostError('too-large', `map: inputs[${large}] has more than ${DATA_BYTES_MAX} bytes`, {
         hint: 'Split it into several tasks.',
       })
-    return within('map', options, this.#peers.closed, async (signal) => {
-      const saved =
-        job === undefined ? undefined : await SavedResults.open(this.#host, [job, task, copies], inputs)
-      const results = await this.#run({ ...options, task, copies, inputs, signal }, saved)
-      await saved?.delete()
-      return results
-    })
+    let resultAtMs = 0
+    const onResult: MapOptions<Result>['onResult'] = (result, info) => {
+      resultAtMs = nowMs()
+      options.onResult?.(result, info)
+    }
+    return within(
+      'map',
+      { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs },
+      async (signal) => {
+        const saved =
+          job === undefined ? undefined : await SavedResults.open(this.#host, [job, task, copies], inputs)
+        const results = await this.#run({ ...options, task, copies, inputs, signal, onResult }, saved)
+        await saved?.delete()
+        return results
+      },
+    )
   }
 
   async #run<Result>(call: Call<Result>, saved: SavedResults | undefined): Promise<Result[]> {

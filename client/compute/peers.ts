@@ -268,7 +268,7 @@ export class Peers {
     if (name === 'averages')
       peer.held = hold(this.#access.waypost, peer.tab).then(
         (link) => (peer.link = link),
-        () => undefined,
+        this.#host.reportFailure('holding a link'),
       )
     return writer
   }

@@ -112,6 +112,7 @@ class Loader {
       ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
       (error) => {
         this.#loading = undefined // The next reason to load tries again.
+        this.#host.reportFailure('loading')(error)
         throw error
       },
     )
@@ -129,4 +130,5 @@ class Loader {
   }
 }
 
+/** `load` has reported the error. */
 const ignore = () => {}

@@ -68,7 +68,7 @@ export class Names {
     const turn = toBase64url(key)
     const before = this.#turns.get(turn) ?? Promise.resolve()
     const published = before.then(() => this.#publish(name, key, signal))
-    const over = published.catch(() => {})
+    const over = published.catch(() => {}) // The caller gets the error.
     this.#turns.set(turn, over)
     void over.then(() => this.#turns.get(turn) === over && this.#turns.delete(turn))
     return published

@@ -17,8 +17,10 @@ export class Republisher {
   #alarm: Alarm | undefined
   #closed = false
   readonly #clock: EdgeClock
+  readonly #onFailure: (error: unknown) => void
 
-  constructor(clock: EdgeClock) {
+  constructor(clock: EdgeClock, onFailure: (error: unknown) => void) {
+    this.#onFailure = onFailure
     this.#clock = clock
     // After a sleep, entries may be overdue.
     clock.onSet(() => this.#rearm())
@@ -51,7 +53,10 @@ export class Republisher {
     for (const [name, renewal] of this.#all) {
       if (renewal.atMs > this.#clock.dateMs()) continue
       renewal.atMs = this.#clock.dateMs() + RETRY_MS
-      const nextMs = await renewal.publish().catch(() => renewal.atMs)
+      const nextMs = await renewal.publish().catch((error) => {
+        this.#onFailure(error)
+        return renewal.atMs
+      })
       if (this.#all.get(name) !== renewal) continue
       if (nextMs === undefined) this.#all.delete(name)
       else renewal.atMs = nextMs

@@ -47,6 +47,7 @@ export class SequenceStore {
       page.delete(oldest)
     }
     if (known !== undefined && known.sequence >= sequence) return
+    // The caller of an earlier save has got its error.
     this.#saving = this.#saving.catch(() => {}).then(() => this.#save(storageKey(origin, key), page))
     await this.#saving
   }

@@ -146,8 +146,8 @@ export class Call {
     try {
       await pc.setLocalDescription()
       this.#describe(pc)
-    } catch {
-      // The connection was closed meanwhile.
+    } catch (error) {
+      if (pc.signalingState !== 'closed') this.#host.reportFailure('making an offer')(error)
     } finally {
       this.#isOffering = false
     }

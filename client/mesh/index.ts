@@ -17,8 +17,9 @@ export function openMesh(waypost: Waypost): void {
   extendDht(waypost, {
     openSource: async () => {
       const { Mesh } = await import('./mesh.ts')
-      const mesh = new Mesh(hostOf(waypost, 'mesh'), (listener) => openHolder(waypost, listener))
-      mesh.begin().catch(() => {}) // The client closed before it had a node id.
+      const host = hostOf(waypost, 'mesh')
+      const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
+      mesh.begin().catch(host.reportFailure('joining the mesh'))
       return mesh
     },
   })

@@ -73,7 +73,10 @@ export class PublicHost {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
       const waited = new Promise<void>((resolve) => setTimeout(resolve, ADDRESS_AWAITED_MS).unref())
-      this.#asking = Promise.race([this.#ask().catch(() => {}), waited])
+      this.#asking = Promise.race([
+        this.#ask().catch(this.#host.reportFailure('asking for our address')),
+        waited,
+      ])
     }
     await this.#asking
   }

@@ -36,6 +36,7 @@ export class PortMapping {
     this.#isClosed = true
     this.#alarm?.cancel()
     await this.#asking
+    // If the router does not answer, it removes the mapping when the lease ends.
     if (this.#status.state === 'mapped') await this.#ask(this.#status.protocol, 0).catch(() => {})
     this.#status = { state: 'failed', reason: 'the client is closed' }
   }

@@ -14,14 +14,15 @@ export function openPeerExchange(waypost: Waypost): void {
     loading ??= import('./peer-exchange.ts').then(({ PeerExchange }) =>
       PeerExchange.open(host, () => ownAnnouncement(waypost)),
     )
-    loading.catch(() => {
+    loading.catch((error) => {
+      host.reportFailure('loading')(error)
       loading = undefined // The next reason to load tries again.
     })
     return loading
   }
   let timer: ReturnType<typeof setTimeout> | undefined
   host.onPeer(() => {
-    timer ??= setTimeout(() => void load().catch(() => {}), LOAD_AFTER_MS)
+    timer ??= setTimeout(() => void load().catch(ignore), LOAD_AFTER_MS)
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage((from, bytes) => void load().then((exchange) => exchange.hear(from.id, bytes), ignore))
@@ -29,4 +30,5 @@ export function openPeerExchange(waypost: Waypost): void {
   extendDht(waypost, { findPeers: async (limit, signal) => (await load()).peers(limit, signal) })
 }
 
+/** `load` has reported the error. */
 const ignore = () => {}

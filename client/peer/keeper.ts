@@ -95,14 +95,14 @@ export class Keeper {
 
   #inTurn(cid: string): Promise<RunningDuty> {
     const keeping = this.#fetching.then(() => this.#keepContent(cid))
-    this.#fetching = keeping.catch(() => {})
+    this.#fetching = keeping.catch(() => {}) // The duty gets the error.
     return keeping
   }
 
   async #keepContent(cid: string): Promise<RunningDuty> {
     const dht = openDht(this.#waypost)
     const tooLarge = new AbortController()
-    const signal = AbortSignal.any([tooLarge.signal, AbortSignal.timeout(CONTENT_TIMEOUT_MS)])
+    const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
     const onProgress = ({ total = 0 }: { readonly total: number | undefined }) => {
       try {
         if (total > CONTENT_MB_MAX * MB) throw new RangeError(`one content has at most ${CONTENT_MB_MAX} MB`)
@@ -111,7 +111,7 @@ export class Keeper {
         tooLarge.abort(error)
       }
     }
-    const { length } = await dht.get(cid, { provide: true, signal, onProgress }).catch((error) => {
+    const { length } = await dht.get(cid, { provide: true, onProgress, ...limits }).catch((error) => {
       throw tooLarge.signal.reason ?? error
     })
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS

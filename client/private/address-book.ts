@@ -96,7 +96,7 @@ export class AddressBook {
         endSeconds: own.endSeconds,
       }
     })
-    this.#updating = updated.catch(() => {})
+    this.#updating = updated.catch(() => {}) // The caller gets the error.
     return updated
   }
 
@@ -123,6 +123,8 @@ export class AddressBook {
   }
 
   #store(id: PeerId, bytes: Uint8Array | undefined): void {
-    this.#host.storage.commit(new Map([[CONTACT + id, bytes]])).catch(() => {})
+    this.#host.storage
+      .commit(new Map([[CONTACT + id, bytes]]))
+      .catch(this.#host.reportFailure('storing a contact'))
   }
 }

@@ -27,7 +27,7 @@ export interface PrivateRoutes extends Closable {
     name: string,
     options?: ChannelOptions<Message>,
   ): PrivateChannel<Message, Reply>
-  /** Resolves to a text that lets others write to us for 30 days. With `renew`, our mailbox refuses all earlier addresses. */
+  /** Resolves to a text that lets others write to us for 30 days. With `renew`, our mailbox refuses all earlier addresses. Times out like `send`. */
   address(options?: Limits & { readonly renew?: boolean }): Promise<string>
   status(): PrivateStatus
 }

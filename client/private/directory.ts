@@ -76,7 +76,7 @@ export class Directory {
     return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.tickMs
   }
 
-  /** Repeats the work until the routes close. A failure is not reported, because the next run tries again. */
+  /** Repeats the work until the routes close. After a failure, the next run tries again. */
   every(ticks: number, work: () => Promise<unknown> | undefined, afterTicks = 0): void {
     let isBusy = false
     const run = async () => {
@@ -85,7 +85,7 @@ export class Directory {
       alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
       if (isBusy) return
       isBusy = true
-      await work()?.catch(() => {})
+      await work()?.catch(this.#host.reportFailure('periodic work'))
       isBusy = false
     }
     if (this.#closed.aborted) return

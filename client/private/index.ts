@@ -5,13 +5,13 @@ import { checkPeerId } from '../../protocol/core/peer-id.ts'
 import { LAYERS } from '../../protocol/private/directory.ts'
 import type { Waypost } from '../core/api/types.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
+import { within } from '../core/features/within.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'
 import { Inbox } from './inbox.ts'
 import { startRoutes } from './routes.ts'
-import { within } from './within.ts'
 
 export type {
   PrivateChannel,
@@ -80,7 +80,7 @@ export async function openPrivateRoutes(
     })
   }
   try {
-    const routes = await within('openPrivateRoutes', open(), { timeoutMs, signal, closed }, () => late)
+    const routes = await within('openPrivateRoutes', { timeoutMs, signal, closed, late: () => late }, open)
     return { ...routes, close, [Symbol.asyncDispose]: close }
   } catch (error) {
     await close()

@@ -13,6 +13,7 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { within } from '../core/features/within.ts'
 import { checkOptions } from '../core/options.ts'
 import type { PeerId, Tab } from '../core/types.ts'
 import type { AddressBook } from './address-book.ts'
@@ -23,7 +24,6 @@ import type { RunningHop } from './hop.ts'
 import { HopLinks } from './hop-links.ts'
 import { Inbox, type SeenMessages } from './inbox.ts'
 import { RunningUser } from './user.ts'
-import { within } from './within.ts'
 
 export interface RoutesSetup extends Omit<RoutesContext, 'links'> {
   readonly book: AddressBook
@@ -104,8 +104,8 @@ class Routes {
         await this.#nextTick.promise
       return toBase64url(encodeAddress(this.#book.address))
     }
-    closed.throwIfAborted()
-    return within('address', usable(), { timeoutMs, signal, closed }, () => this.#user.lateError('address'))
+    const late = () => this.#user.lateError('address')
+    return within('address', { timeoutMs, signal, closed, late }, usable)
   }
 
   #receive(tab: Tab, bytes: Uint8Array): void {
@@ -115,7 +115,7 @@ class Routes {
     if (frame.kind === 'status') return this.#user.runner.give({ ...frame, from })
     // Our delivery hop may also use us as its entry hop. Then its own cells name a next hop.
     if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
-      return void this.#delivered(from, frame).catch(() => {})
+      return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
     void this.#hop?.receive(from, frame)
   }
 

@@ -27,11 +27,11 @@ import {
 } from '../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
 import type { Limits, Via } from '../core/api/types.ts'
+import { within } from '../core/features/within.ts'
 import { MachineRunner } from '../core/machine-runner.ts'
 import type { PeerId } from '../core/types.ts'
 import type { AddressBook } from './address-book.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
-import { within } from './within.ts'
 
 interface Item extends Outgoing {
   readonly id: Uint8Array
@@ -89,7 +89,8 @@ export class RunningUser {
     const { promise, resolve } = Promise.withResolvers<Via>()
     const item = this.#add({ ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY }, this.#messages)
     try {
-      return await within('send', promise, { timeoutMs, signal, closed }, () => this.lateError('send'))
+      const late = () => this.lateError('send')
+      return await within('send', { timeoutMs, signal, closed, late }, () => promise)
     } finally {
       this.#messages.delete(item)
       this.runner.give({ kind: 'remove', item })
@@ -161,7 +162,9 @@ export class RunningUser {
     const [middleKey, deliveryKey] = [directory.keyOf(middle, tick), directory.keyOf(delivery, tick)]
     if (middleKey === undefined || deliveryKey === undefined) return
     // An address with an invalid prekey must not make us skip a tick. An observer would see that.
-    const payload = (await this.#payloadOf(order).catch(() => undefined)) ?? { kind: 'cover' }
+    const payload = (await this.#payloadOf(order).catch(host.reportFailure('sealing a message'))) ?? {
+      kind: 'cover',
+    }
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
     if (box !== undefined)
       directory.time.setAlarm(order.leaveAtMs, () =>

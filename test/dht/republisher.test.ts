@@ -13,7 +13,7 @@ describe('republisher', () => {
     vi.useFakeTimers()
     const startMs = Date.now()
     const said: string[] = []
-    const renewals = new Republisher(deviceClock())
+    const renewals = new Republisher(deviceClock(), () => {})
     const day = 24 * 3_600_000
     const atMs = renewAtMs(startMs, startMs + day)
     expect(atMs - startMs).toBe((3 * day) / 4 + 1_000)
@@ -42,7 +42,7 @@ describe('republisher', () => {
     vi.useFakeTimers()
     const closing = new AbortController()
     const publish = vi.fn(async () => undefined)
-    new Republisher(deviceClock(closing.signal)).set('a', Date.now() + 3_600_000, publish)
+    new Republisher(deviceClock(closing.signal), () => {}).set('a', Date.now() + 3_600_000, publish)
     vi.setSystemTime(Date.now() + 3_600_000)
     await vi.advanceTimersByTimeAsync(2_001)
     closing.abort()

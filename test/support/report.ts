@@ -38,6 +38,7 @@ export interface Report {
   }
   readonly crypto: Readonly<Record<string, string>>
   readonly drops: Readonly<Record<string, number>>
+  readonly failures?: Readonly<Record<string, { readonly count: number; readonly last: string }>>
   readonly mail?: { readonly state: string; readonly outbox: number; readonly inbox: number }
   readonly mesh?: { readonly neighbours: number; readonly held: number }
 }

@@ -232,7 +232,7 @@ export interface ChannelOptions<Message> {
   readonly schema?: Schema<Message>
 }
 
-/** Options of a file transfer. Its `timeoutMs` limits the time without progress, and not the whole transfer. */
+/** Options of work that reports progress. For files, `timeoutMs` limits the time without progress, and not the whole transfer. */
 export interface Transfer extends Limits {
   /** Called with a number from 0 to 1. */
   readonly onProgress?: (fraction: number) => void

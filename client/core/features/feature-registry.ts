@@ -61,6 +61,7 @@ export class FeatureRegistry implements ClientFeatures {
   readonly #moveHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
+  #failures: FeatureStatus['failures']
   readonly #clock: EdgeClock
 
   constructor(client: WaypostClient) {
@@ -131,12 +132,19 @@ export class FeatureRegistry implements ClientFeatures {
       storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
       fetch: (path, init) => fetchFromEdge(parts.edges.current, path, init),
       dropped: client.dropped,
+      reportFailure: (activity) => (error) => this.#countFailure(`${name}: ${activity}`, error),
       showStatus: (read) => {
         feature.readStatus = read
       },
       edges: edgeDirectory(parts.edges, (handler) => void this.#moveHandlers.push(handler)),
       links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
     }
+  }
+
+  #countFailure(activity: string, error: unknown): undefined {
+    if (this.#closing.signal.aborted) return
+    const count = (this.#failures?.[activity]?.count ?? 0) + 1
+    this.#failures = { ...this.#failures, [activity]: { count, last: String(error) } }
   }
 
   #deliverBy(handler: AwayHandler): MessageOutlet {
@@ -175,7 +183,8 @@ export class FeatureRegistry implements ClientFeatures {
 
   get status(): FeatureStatus {
     const entries = [...this.#features].map(([name, { readStatus }]) => [name, readStatus()] as const)
-    return Object.fromEntries(entries.filter(([, status]) => status !== undefined)) as FeatureStatus
+    const all = [...entries, ['failures', this.#failures] as const]
+    return Object.fromEntries(all.filter(([, status]) => status !== undefined)) as FeatureStatus
   }
 
   edgeMoved(): void {

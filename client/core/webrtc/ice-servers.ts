@@ -118,7 +118,7 @@ export class IceServers {
   /** Asks the edge which servers it has. Called when a link is made, so that they are known when its direct connection is. */
   async askEdge(): Promise<void> {
     const { own, edges } = this.#source
-    if (own === undefined) await edges.current.ask().catch(() => {})
+    if (own === undefined) await edges.current.ask().catch(() => {}) // Joining a room reports an edge that is down.
   }
 
   async #awaited(answer: Promise<void>): Promise<void> {
