@@ -17,6 +17,7 @@ export interface StatusSource {
   readonly streams: Streams | undefined
   readonly features: ClientFeatures | undefined
   readonly drops: DropCounts
+  readonly unsent: number
 }
 
 export function statusOf(client: StatusSource): Status {
@@ -26,7 +27,7 @@ export function statusOf(client: StatusSource): Status {
     edge: report.edge,
     transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
     nat: client.links.direct?.nat,
-    unsent: report.links.reduce((sum, { waitingMessages }) => sum + waitingMessages, 0),
+    unsent: client.unsent,
     links: report.links.map(({ peer, via, roundTripMs, direct }) => {
       const ms = via && roundTripMs[via]
       return {

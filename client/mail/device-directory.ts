@@ -1,6 +1,7 @@
 // Asks the edge which devices a peer has. The list is not signed: a false entry gets nothing readable, because the peer signs all prekeys.
 
 import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
+import { wallClockMs } from '../core/machine-runner.ts'
 import type { PeerId } from '../core/types.ts'
 import { type DeviceAddress, deviceAddress } from './address.ts'
 import type { MailServers } from './mailboxes.ts'
@@ -34,15 +35,15 @@ export class DeviceDirectory {
 
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
-    if (known === undefined || known.askedAtMs > Date.now()) return undefined // The clock may be set back.
-    return known.askedAtMs > Math.max(sinceMs, Date.now() - MAIL_DEVICE_CACHE_MS) ? known : undefined
+    if (known === undefined || known.askedAtMs > wallClockMs()) return undefined // The clock may be set back.
+    return known.askedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS) ? known : undefined
   }
 
   #lookUp(peer: PeerId): Lookup {
     const before = this.#lookups.get(peer)?.hasSeveral ?? false
     const addresses = this.#fetch(peer)
     const hasSeveral = addresses.then((all) => (all === undefined ? before : all.length > 1))
-    const lookup = { askedAtMs: Date.now(), addresses, hasSeveral }
+    const lookup = { askedAtMs: wallClockMs(), addresses, hasSeveral }
     if (this.#lookups.size >= MAIL_PEERS_MAX) this.#lookups.clear()
     this.#lookups.set(peer, lookup)
     return lookup

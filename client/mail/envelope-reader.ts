@@ -14,6 +14,7 @@ import {
 import { type MailPart, type MailReceipt, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import type { MessageOutlet } from '../core/features/away-handler.ts'
+import { wallClockMs } from '../core/machine-runner.ts'
 import { deviceAddress } from './address.ts'
 import { Inbox, type InboxMessage } from './inbox.ts'
 import { Reassembly } from './reassembly.ts'
@@ -26,6 +27,8 @@ export interface ReaderListener {
   receipt(from: PeerId, receipt: MailReceipt): void
   owesReceipts(to: PeerId): void
   dropped(reason: DropReason | MailDrop): void
+  /** Reading failed halfway, so the state in memory must be discarded. The envelopes are still in the mailbox. */
+  broken(problem: unknown): void
 }
 
 /** Time between attempts to write to the storage. Meanwhile nothing is deleted from the mailbox. */
@@ -46,6 +49,8 @@ export class EnvelopeReader {
   readonly #listener: ReaderListener
   readonly #inbox = new Inbox()
   readonly #reassembly: Reassembly
+  /** Keys of the messages that are decrypted, but not given to the application yet. */
+  readonly #waiting = new Set<string>()
   #envelopes: ReceivedEnvelope[] = []
   #isReading = false
   #isClosed = false
@@ -72,6 +77,7 @@ export class EnvelopeReader {
       this.#nextOrder = Math.max(this.#nextOrder, order + 1)
       if (record !== undefined) messages.push({ ...record, from: record.from as PeerId, order })
     }
+    for (const { from, id } of messages) this.#waiting.add(keyOf(from, id))
     this.#inbox.add(messages)
     await this.#reassembly.restore()
   }
@@ -79,6 +85,10 @@ export class EnvelopeReader {
   /** Number of messages that the application has not handled. */
   get size(): number {
     return this.#inbox.size
+  }
+
+  isWaiting(from: PeerId, id: Uint8Array): boolean {
+    return this.#waiting.has(keyOf(from, id))
   }
 
   /** Deletes handled messages first, so that they do not come again. */
@@ -98,6 +108,7 @@ export class EnvelopeReader {
       () => !this.#isClosed,
       (message) => {
         const { from, id, data } = message
+        this.#waiting.delete(keyOf(from, id))
         const handled = this.#outlet.deliver({ from, id: toBase64url(id), data, via: 'mailbox' })
         if (handled !== undefined) return handled.then(() => this.#deleteSoon(message))
         this.#deleteSoon(message)
@@ -115,7 +126,11 @@ export class EnvelopeReader {
     this.#isReading = true
     while (this.#envelopes.length > 0 && this.#hasRoom && !this.#isClosed) {
       const envelopes = this.#envelopes.splice(0, MAIL_HANDLING_MAX)
-      await this.#state.inTurn(() => this.#readBatch(envelopes))
+      try {
+        await this.#state.inTurn(() => this.#readBatch(envelopes))
+      } catch (problem) {
+        return this.#listener.broken(problem)
+      }
     }
     this.#isReading = false
   }
@@ -136,8 +151,11 @@ export class EnvelopeReader {
     this.deliver()
   }
 
+  /**
+   * Resolves to false if the commit failed, which the status shows. An empty commit is made too, because it checks the fence: a former
+   * leader must not delete envelopes that it failed to decrypt only because its keys are stale.
+   */
   #commit(changes: Changes): Promise<boolean> {
-    if (changes.size === 0) return Promise.resolve(true)
     return this.#state.storage.commit(changes).then(
       () => true,
       () => false,
@@ -147,7 +165,7 @@ export class EnvelopeReader {
   async #open(received: ReceivedEnvelope, batch: Batch): Promise<void> {
     const state = this.#state
     const me = { id: state.me.id, prekeys: state.prekeys, correspondences: state.correspondences }
-    const opened = await openEnvelope(state.suite, me, received.envelope.slice(), Date.now())
+    const opened = await openEnvelope(state.suite, me, received.envelope.slice(), wallClockMs())
     if (opened.kind === 'drop') {
       // `replayed`: it was read before, and the mailbox did not hear that it could delete it.
       if (opened.reason !== 'replayed') this.#listener.dropped(opened.reason)
@@ -177,6 +195,7 @@ export class EnvelopeReader {
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
     this.#addDelivered(message.from, message.id, batch)
     if (!this.#state.ids.add(message.from, message.id)) return // A link brought it before, or it came twice.
+    this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
     batch.changes.set(numbered(IN, order), packIn(message))
     batch.messages.push({ ...message, order })
@@ -228,4 +247,8 @@ export class EnvelopeReader {
     for (const { from } of messages) this.#listener.owesReceipts(from)
     if (!this.#isReading) void this.#readAll()
   }
+}
+
+function keyOf(from: PeerId, id: Uint8Array): string {
+  return `${from} ${toBase64url(id)}`
 }

@@ -4,8 +4,10 @@ import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import type { Challenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
 import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import {
   accessMac,
@@ -17,6 +19,7 @@ import {
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
 import { makeStamp } from '../core/edge/proof-of-work.ts'
+import { nowMs, wallClockMs } from '../core/machine-runner.ts'
 import { type DeviceAddress, splitAddress } from './address.ts'
 import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
@@ -52,9 +55,9 @@ export class MailboxAccess {
   /** Returns undefined if the session with the peer needs no prekeys. */
   async fetchBundle(
     to: DeviceAddress,
-  ): Promise<Bundle | undefined | 'no-mailbox' | 'refused' | 'later' | 'unreachable'> {
+  ): Promise<Bundle | undefined | 'no-mailbox' | 'later' | 'unreachable' | WaypostError> {
     const { correspondence } = this.#state.peer(to)
-    if (!needsBundle(correspondence, Date.now())) return undefined
+    if (!needsBundle(correspondence, wallClockMs())) return undefined
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
       const answer = await this.#draw(api, to)
@@ -62,10 +65,10 @@ export class MailboxAccess {
         if (answer.reason === 'no-such-mailbox') continue
         return 'unreachable'
       }
-      this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: Date.now() })
+      this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: nowMs() })
       if (answer.bundle === undefined) return 'later' // The mailbox is new. Its owner publishes prekeys next.
-      const bundle = await readBundle(this.#state.suite, answer.bundle, correspondence.peer, Date.now())
-      return bundle.kind === 'bundle' ? bundle : 'refused'
+      const bundle = await readBundle(this.#state.suite, answer.bundle, correspondence.peer, wallClockMs())
+      return bundle.kind === 'bundle' ? bundle : invalidPrekeys(splitAddress(to).peer, bundle.reason)
     }
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an edge that does not answer now.
   }
@@ -75,6 +78,7 @@ export class MailboxAccess {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.stampNeeded) return answer
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_STAMP_CONTENT)
+    // The work fails if the client closes, or if the edge asks for too much. The outbox tries again later.
     const stamp = await this.#stamp(api, to, answer.challenge, digest).catch(() => undefined)
     if (stamp === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
     return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(stamp)}`)
@@ -103,7 +107,7 @@ export class MailboxAccess {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
     if (card !== undefined) {
-      const day = dayOf(Date.now())
+      const day = dayOf(wallClockMs())
       return { kind: 'access', day, mac: await accessMac(hash, card, owner, day, digest) }
     }
     const challenge = await this.#challengeOf(api, mailbox)
@@ -117,12 +121,28 @@ export class MailboxAccess {
     mailbox: DeviceAddress,
   ): Promise<Challenge | number | 'no-such-mailbox'> {
     const known = this.#challengesOf(api).get(mailbox)
-    if (known !== undefined && Date.now() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
+    if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
       return known.challenge
     const answer = await api.getPrekeys(mailbox, 'challenge only')
     if (answer.kind === 'refused')
       return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
-    this.#challengesOf(api).set(mailbox, { challenge: answer.challenge, receivedAtMs: Date.now() })
+    this.#challengesOf(api).set(mailbox, { challenge: answer.challenge, receivedAtMs: nowMs() })
     return answer.challenge
   }
+}
+
+function invalidPrekeys(peer: string, reason: PrekeyDrop): WaypostError {
+  const problem = `the prekeys of ${peer}`
+  const clock = `this device's clock, which says ${new Date(wallClockMs()).toISOString()}`
+  if (reason === 'too-early')
+    return new WaypostError('not-allowed', `${problem} are more than a day ahead of ${clock}`, {
+      hint: "Correct the clock of this device or of the peer's.",
+    })
+  if (reason === 'expired')
+    return new WaypostError('not-allowed', `${problem} have expired according to ${clock}`, {
+      hint: 'If the clock is right, the peer has been offline for about a month, and must connect once to receive mail again.',
+    })
+  return new WaypostError('not-allowed', `${problem} are invalid (${reason})`, {
+    hint: 'The edge gave out damaged or forged keys.',
+  })
 }

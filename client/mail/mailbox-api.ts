@@ -115,22 +115,24 @@ export class MailboxApi {
     return valid.slice(0, MAIL_DEVICES_MAX)
   }
 
-  /** Publishes prekeys of this client's mailbox. Returns true if the edge has them. */
-  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<boolean> {
+  /** Publishes prekeys of this client's mailbox. Resolves to the problem if the edge does not have them. */
+  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<string | undefined> {
     const headers = { 'Content-Type': 'application/octet-stream' }
     return this.#update(owner, 'prekeys', { headers, body: publication as Uint8Array<ArrayBuffer> })
   }
 
-  /** Sets the access keys of this client's mailbox. Returns true if the edge has them. */
-  setAccessKeys(owner: DeviceAddress, keys: readonly Uint8Array[]): Promise<boolean> {
+  /** Sets the access keys of this client's mailbox. Resolves to the problem if the edge does not have them. */
+  setAccessKeys(owner: DeviceAddress, keys: readonly Uint8Array[]): Promise<string | undefined> {
     const headers = { 'Content-Type': 'application/json' }
     const body = JSON.stringify({ keys: keys.map(toBase64url), strangers: true })
     return this.#update(owner, 'access', { headers, body })
   }
 
-  async #update(owner: DeviceAddress, path: string, init: EdgeRequest): Promise<boolean> {
+  async #update(owner: DeviceAddress, path: string, init: EdgeRequest): Promise<string | undefined> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
-    return answer !== undefined && answer.status < 300
+    if (answer === undefined) return `${this.origin} did not answer`
+    if (answer.status < 300) return undefined
+    return `${this.origin} answered with status ${answer.status}: ${errorOf(answer).message ?? 'no reason given'}`
   }
 
   /** Returns undefined if no edge answers. */
@@ -150,7 +152,7 @@ export class MailboxApi {
       return answer
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)
-      return undefined
+      return undefined // All callers retry, and `status().online` shows that the edge does not answer.
     }
   }
 }

@@ -5,10 +5,15 @@ import type { WaypostError } from '../../protocol/core/errors.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
-import { MAIL_DEVICE_REFRESH_MS } from '../../protocol/mail/device-limits.ts'
+import {
+  MAIL_DEVICE_REFRESH_MS,
+  MAIL_RETRY_BASE_MS,
+  MAIL_RETRY_MAX_MS,
+} from '../../protocol/mail/device-limits.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import type { EdgeAccess } from '../core/edge/edge-access.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
+import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { MailboxConnection } from './mailbox-connection.ts'
 import { PrekeyPublisher } from './prekeys.ts'
@@ -39,7 +44,10 @@ interface Mailbox {
   readonly edge: EdgeAccess
   readonly api: MailboxApi
   readonly connection: MailboxConnection
-  prekeys: PrekeyPublisher | undefined
+  readonly prekeys: PrekeyPublisher
+  /** Why its prekeys are not published, or why its connection ended. */
+  problem?: unknown
+  nextPublication?: Alarm
   isConnected: boolean
   /** True when others can write to it: it is connected, and its prekeys are published. */
   isOpen: boolean
@@ -50,12 +58,13 @@ export class Mailboxes {
   readonly #host: FeatureHost
   readonly #listener: MailboxesListener
   readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
-  #mailState: MailState | undefined
+  readonly #mailState: MailState
   #refreshTimer: ReturnType<typeof setInterval> | undefined
   #isStarted = false
   #isClosed = false
 
-  constructor(host: FeatureHost, listener: MailboxesListener) {
+  constructor(host: FeatureHost, state: MailState, listener: MailboxesListener) {
+    this.#mailState = state
     this.#host = host
     this.#listener = listener
   }
@@ -66,20 +75,22 @@ export class Mailboxes {
     return ended ?? (isOpen ? 'open' : 'connecting')
   }
 
+  get problem(): unknown {
+    return this.#current.problem
+  }
+
   get servers(): MailServers {
     const { working, named } = this.#host.edges
     const apis = working.map((edge) => this.#at(edge).api)
     return { apis, areAll: named.every((edge) => working.includes(edge)) }
   }
 
-  async open(state: MailState): Promise<void> {
-    this.#mailState = state
-    this.#addMissing()
-    if (this.#isClosed) this.close()
-    await this.#current.prekeys?.makeAccessKey()
+  makeAccessKey(): Promise<void> {
+    return this.#current.prekeys.makeAccessKey()
   }
 
   start(): void {
+    this.#addMissing()
     this.#isStarted = true
     this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
     for (const { connection } of this.#mailboxes.values()) connection.give({ kind: 'start' })
@@ -91,7 +102,7 @@ export class Mailboxes {
 
   /** Requests to edges that are not in use any more are repeated at the one that is. */
   edgeMoved(): void {
-    if (this.#isClosed || this.#mailState === undefined) return
+    if (this.#isClosed) return
     for (const mailbox of this.#mailboxes.values()) if (mailbox !== this.#current) mailbox.api.abort()
     this.#addMissing()
     this.networkChanged()
@@ -108,15 +119,16 @@ export class Mailboxes {
   close(): void {
     this.#isClosed = true
     clearInterval(this.#refreshTimer)
-    for (const { connection, api } of this.#mailboxes.values()) {
+    for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
+      nextPublication?.cancel()
       connection.give({ kind: 'close' })
       api.close()
     }
   }
 
-  /** Setting the access keys again keeps this device in the edge's list. */
+  /** Setting the access keys again keeps this device in the edge's list. A failure is harmless, because entries last for a month. */
   #refresh(): void {
-    const { address, access } = this.#mailState as MailState
+    const { address, access } = this.#mailState
     for (const { api, isOpen } of this.#mailboxes.values())
       if (isOpen && access !== undefined) void api.setAccessKeys(address, access.keys)
   }
@@ -135,28 +147,24 @@ export class Mailboxes {
   #at(edge: EdgeAccess): Mailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) return known
+    const { named } = this.#host.edges
+    const denied = (error: WaypostError) =>
+      edge === this.#host.edges.working[0] && this.#listener.denied(error)
+    const api = new MailboxApi(edge, denied)
+    const published = edge === named[0] ? undefined : this.#publishedAt(edge.url, this.#mailState)
     const mailbox: Mailbox = {
       edge,
-      api: new MailboxApi(
-        edge,
-        (error) => edge === this.#host.edges.working[0] && this.#listener.denied(error),
-      ),
+      api,
       connection: this.#connect(edge),
-      prekeys: undefined,
+      prekeys: new PrekeyPublisher(this.#mailState, api, published),
       isConnected: false,
       isOpen: false,
       ended: undefined,
     }
     this.#mailboxes.set(edge, mailbox)
-    if (this.#mailState !== undefined) this.#addPrekeys(mailbox, this.#mailState)
-    if (this.#isStarted) mailbox.connection.give({ kind: 'start' })
+    if (this.#isClosed) api.close()
+    else if (this.#isStarted) mailbox.connection.give({ kind: 'start' })
     return mailbox
-  }
-
-  #addPrekeys(mailbox: Mailbox, state: MailState): void {
-    const isFirst = mailbox.edge === this.#host.edges.named[0]
-    const published = isFirst ? undefined : this.#publishedAt(mailbox.edge.url, state)
-    mailbox.prekeys = new PrekeyPublisher(state, mailbox.api, published)
   }
 
   #publishedAt(url: URL, { suite, storage }: MailState) {
@@ -172,7 +180,7 @@ export class Mailboxes {
 
   #connect(edge: EdgeAccess): MailboxConnection {
     const mailbox = () => this.#at(edge)
-    const device = peerIdText((this.#mailState as MailState).device)
+    const device = peerIdText(this.#mailState.device)
     return new MailboxConnection(`v1/mailboxes/${this.#host.self.id}?device=${device}`, edge, {
       ready: (_stored, prekeysLeft) => {
         if (mailbox() === this.#current) this.#listener.opened()
@@ -181,22 +189,32 @@ export class Mailboxes {
       received: (envelopes) => this.#listener.received(envelopes),
       prekeysLeft: (left) => void this.#publish(mailbox(), left),
       interrupted: () => markLost(mailbox(), undefined),
-      ended: (reason) => {
-        if (reason !== 'closed') markLost(mailbox(), reason === 'superseded' ? 'superseded' : 'failed')
+      ended: (reason, cause) => {
+        if (reason === 'closed') return
+        markLost(mailbox(), reason === 'superseded' ? 'superseded' : 'failed')
+        mailbox().problem = cause ?? `the connection to the mailbox ended: ${reason}`
       },
       dropped: (reason) => this.#host.dropped(reason),
     })
   }
 
-  /** If publishing fails, it is repeated when the mailbox next connects. */
-  async #publish(mailbox: Mailbox, prekeysLeft: number): Promise<void> {
+  /** New senders cannot write to a mailbox without prekeys, so it does not count as open until they are published. */
+  async #publish(mailbox: Mailbox, prekeysLeft: number, retryMs = MAIL_RETRY_BASE_MS): Promise<void> {
     mailbox.isConnected = true
-    await mailbox.prekeys?.publish(prekeysLeft).catch(() => {})
-    if (mailbox.isConnected && !this.#isClosed) mailbox.isOpen = true
+    mailbox.nextPublication?.cancel()
+    const problem = await mailbox.prekeys.publish(prekeysLeft).catch((problem: unknown) => problem)
+    if (!mailbox.isConnected || this.#isClosed) return // The next connection publishes again.
+    mailbox.problem = problem
+    mailbox.isOpen = problem === undefined
+    mailbox.nextPublication?.cancel()
+    if (mailbox.isOpen) return
+    const retry = () => void this.#publish(mailbox, prekeysLeft, Math.min(retryMs * 2, MAIL_RETRY_MAX_MS))
+    mailbox.nextPublication = setAlarm(nowMs() + retryMs, retry)
   }
 }
 
 function markLost(mailbox: Mailbox, ended: Mailbox['ended']): void {
+  mailbox.nextPublication?.cancel()
   mailbox.isConnected = false
   mailbox.isOpen = false
   mailbox.ended = ended

@@ -1,28 +1,54 @@
-// Follows each message until a link or a mailbox has it. The outbox of this tab stores messages, or that of the tab that does the mail.
+// Follows each outgoing message until a link or a mailbox has it, and keeps messages in order across these two paths.
+//
+// A message to a connected peer takes the link, while the outbox holds a copy back. The copy is released to the mailbox when the peer
+// leaves, or when the link stalls. The peer drops whichever copy arrives second. The outbox is that of the leading tab, so a follower
+// hands its messages over, and does so again whenever another tab is elected.
+//
+// Each path keeps the order by itself, but a link is faster than a mailbox. So while the peer has not read a message that only the mailbox
+// carries, later messages of that priority stay off the link. They take it when the `read` receipt arrives, or else follow by mail.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/errors.ts'
 import { lateError } from '../../protocol/core/late-errors.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import {
+  MAIL_LINK_STALL_MS,
   MAIL_MESSAGE_BYTES_MAX,
   MAIL_OUTBOX_BYTES_MAX,
   MAIL_OUTBOX_MESSAGES_MAX,
 } from '../../protocol/mail/device-limits.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
-import type { Receipt, Via } from '../core/api/types.ts'
+import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { OutgoingMessage } from '../core/features/away-handler.ts'
+import { type Alarm, nowMs, setAlarm, wallClockMs } from '../core/machine-runner.ts'
 import type { PeerId } from '../core/types.ts'
 import type { Outbox } from './outbox.ts'
 import { COPY_SUFFIX, partsOf } from './outbox-message.ts'
 import type { MailedMessage, MailTabs } from './tabs.ts'
 
+/** This tab's messages of one priority to one peer. */
+interface Line {
+  readonly key: string
+  readonly to: PeerId
+  /** Messages whose copy the outbox holds back, in order. */
+  readonly held: Set<string>
+  /** Messages that were released to the mailbox and are not known to be read, in order. */
+  readonly unread: Set<string>
+  /** Messages that a link is trying to deliver. */
+  readonly onLink: Set<string>
+  /** Messages that wait for their turn on the link, in order. */
+  readonly waiting: Map<string, NonNullable<OutgoingMessage['sendByLink']>>
+  stall: Alarm | undefined
+}
+
 interface Sending {
   readonly message: MailedMessage
-  isOnLink: boolean
-  readonly isOfOtherTab: boolean
+  /** Undefined for a message of another tab. */
+  readonly line: Line | undefined
   readonly resolve: (receipt: Receipt) => void
   readonly reject: (error: WaypostError) => void
+  /** Why the message cannot be mailed. It fails with this error unless the link delivers it. */
+  mailError?: WaypostError
 }
 
 const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = {
@@ -37,26 +63,32 @@ export class MessageSender {
   readonly #tabs: MailTabs
   readonly #deliveredByLink: (message: MailedMessage) => void
   readonly #sending = new Map<string, Sending>()
+  readonly #lines = new Map<string, Line>()
   #outbox: Outbox | undefined
-  /** Why there will be no outbox. */
+  /** Why there is no outbox, here or in another tab. */
   #problem: unknown
+  #isClosed = false
 
   constructor(tabs: MailTabs, deliveredByLink: (message: MailedMessage) => void) {
     this.#deliveredByLink = deliveredByLink
     this.#tabs = tabs
   }
 
+  /** Number of messages in the outbox that this client did not send: those of other tabs, and of earlier runs. */
+  get inherited(): number {
+    return this.#outbox?.messageIds.filter((id) => this.#sending.get(id)?.line === undefined).length ?? 0
+  }
+
   /** Resolves when a link or a mailbox has the message. */
-  async send({ byLink, signal, ...message }: OutgoingMessage): Promise<Receipt> {
+  async send({ sendByLink, signal, ...message }: OutgoingMessage): Promise<Receipt> {
     const id = toBase64url(message.id)
+    if (signal?.aborted) throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
+    if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
-      if (byLink !== undefined) return { id, via: await byLink }
+      if (sendByLink !== undefined) return { id, via: await sendByLink(message.ttlMs ?? MAIL_TTL_MS) }
       const problem = `by mail a message holds at most ${MAIL_MESSAGE_BYTES_MAX} bytes; open a stream for more`
       throw new WaypostError('too-large', problem)
     }
-    if (signal?.aborted) throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
-    // Messages that the last link did not deliver go first. This keeps the order.
-    if (byLink === undefined) this.peerLeft(message.to)
     const abort = () => {
       this.#cancel(id)
       const problem = 'send was aborted; the message may still arrive'
@@ -65,10 +97,13 @@ export class MessageSender {
     signal?.addEventListener('abort', abort, { once: true })
     try {
       return await new Promise((resolve, reject) => {
-        const isOnLink = byLink !== undefined
-        this.#sending.set(id, { message, isOnLink, isOfOtherTab: false, resolve, reject })
-        if (byLink !== undefined) this.#followLink(id, message, byLink)
+        const line = this.#lineOf(message)
+        this.#sending.set(id, { message, line, resolve, reject })
+        line.held.add(id)
+        if (sendByLink === undefined) return this.peerLeft(message.to)
+        line.waiting.set(id, sendByLink)
         this.#store(id)
+        this.#advance(line)
       })
     } finally {
       signal?.removeEventListener('abort', abort)
@@ -77,10 +112,10 @@ export class MessageSender {
 
   /** Rejects the messages that wait for a mailbox, because the edge refuses the user. */
   denied(error: WaypostError): void {
-    for (const [id, { isOnLink }] of this.#sending) {
-      if (isOnLink) continue
+    for (const [id, { line }] of [...this.#sending]) {
+      if (line?.held.has(id)) continue
       this.#cancel(id)
-      this.#fail(id, error)
+      this.#mailFailed(id, error)
     }
   }
 
@@ -89,9 +124,9 @@ export class MessageSender {
     const id = toBase64url(message.id)
     if (this.#sending.has(id)) return
     const resolve = (outcome: Receipt) => this.#tabs.post({ kind: 'settled', id, outcome })
-    const reject = ({ code, message }: WaypostError) =>
-      this.#tabs.post({ kind: 'settled', id, outcome: { code, message } })
-    this.#sending.set(id, { message, isOnLink: false, isOfOtherTab: true, resolve, reject })
+    const reject = ({ code, message, hint }: WaypostError) =>
+      this.#tabs.post({ kind: 'settled', id, outcome: { code, message, hint } })
+    this.#sending.set(id, { message, line: undefined, resolve, reject })
     this.#store(id)
   }
 
@@ -102,122 +137,217 @@ export class MessageSender {
     this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
 
-  /** Messages that the link has not delivered go into the mailbox too. The peer receives the first copy only. */
+  /** Stops relying on the link: whatever it has not delivered goes to the mailbox. */
   peerLeft(peer: PeerId): void {
-    for (const [id, { message, isOnLink }] of this.#sending)
-      if (message.to === peer && isOnLink) this.#release(id)
+    for (const line of [...this.#lines.values()]) {
+      if (line.to !== peer) continue
+      const abandoned = [...line.onLink]
+      line.onLink.clear()
+      this.#release(line)
+      for (const id of abandoned) {
+        const error = this.#sending.get(id)?.mailError
+        if (error !== undefined) this.#fail(id, error)
+      }
+    }
   }
 
-  /** This tab does the mail from now on. */
-  opened(outbox: Outbox): void {
+  /** A message that the peer has read no longer keeps later ones off the link. */
+  receiptCame({ to, id, state }: MailReceipt): void {
+    for (const line of [...this.#lines.values()]) {
+      if (state !== 'read' || line.to !== to || !line.unread.has(id)) continue
+      forgetBefore(line, id)
+      line.unread.delete(id)
+      this.#advance(line)
+    }
+  }
+
+  /**
+   * Called whenever the leading tab changes, with the outbox if it is this one. `problem` says why this tab could not open the outbox.
+   * Messages that are not mailed yet are stored again, wherever the outbox is now.
+   */
+  setOutbox(outbox: Outbox | undefined, problem?: unknown): void {
     this.#outbox = outbox
-    this.storeAll()
-  }
-
-  /** Mail could not be opened. Only links deliver messages. */
-  openingFailed(problem: unknown): void {
     this.#problem = problem
-    this.storeAll()
-  }
-
-  /** Stores the messages that wait for an outbox. */
-  storeAll(): void {
     for (const id of [...this.#sending.keys()]) this.#store(id)
   }
 
-  settle(id: string, receipt: Receipt): void {
-    const sending = this.#sending.get(id)
-    this.#sending.delete(id)
-    sending?.resolve(receipt)
+  /** Forgets the messages of other tabs, which hand them to the next leader themselves. */
+  resigned(): void {
+    for (const [id, { line }] of this.#sending) if (line === undefined) this.#sending.delete(id)
+    this.setOutbox(undefined)
   }
 
-  /** Returns false if no call of `send()` waits for the message. */
+  mailed(id: string): void {
+    const line = this.#sending.get(id)?.line
+    // Its receipt will stand for the earlier messages too.
+    if (line?.unread.has(id) && !line.onLink.has(id)) forgetBefore(line, id)
+    this.#take(id)?.resolve({ id, via: 'mailbox' })
+  }
+
+  /** Returns false if this client did not send the message. */
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
+    const isOurs = this.#sending.get(id)?.line !== undefined
     const [code, message] = FAILURES[why]
     const options = cause === undefined ? {} : { cause }
-    const error = cause instanceof WaypostError ? cause : lateError(code, `${message} (${to})`, options)
-    return this.#fail(id, error)
-  }
-
-  /** The tab that does the mail says what became of a message. */
-  settledByTab(id: string, outcome: Receipt | { readonly code: ErrorCode; readonly message: string }): void {
-    if ('via' in outcome) this.settle(id, outcome)
-    else this.#fail(id, lateError(outcome.code, outcome.message))
-  }
-
-  /** Other tabs send their messages again, to the tab that does the mail next. */
-  close(): void {
-    const message = 'closed before the message was delivered; it leaves when this identity is used again'
-    for (const [id, { isOfOtherTab }] of this.#sending)
-      if (!isOfOtherTab) this.#fail(id, new WaypostError('closed', message))
-  }
-
-  #fail(id: string, error: WaypostError): boolean {
-    const sending = this.#sending.get(id)
-    this.#sending.delete(id)
-    sending?.reject(error)
-    return sending !== undefined
-  }
-
-  #followLink(id: string, message: MailedMessage, byLink: Promise<Via>): void {
-    byLink.then(
-      (via) => {
-        if (this.#sending.has(id)) this.#deliveredByLink(message)
-        this.#cancel(id)
-        this.settle(id, { id, via })
-      },
-      (problem: unknown) => {
-        const code = problem instanceof WaypostError ? problem.code : undefined
-        if (code === 'peer-unreachable' || code === 'timeout') return this.#release(id, problem)
-        // If the client was closed, the message stays in the outbox and leaves when the identity is used again.
-        if (code !== 'closed') this.#cancel(id)
-        this.#fail(id, storageError(problem))
-      },
+    this.#mailFailed(
+      id,
+      cause instanceof WaypostError ? cause : lateError(code, `${message} (${to})`, options),
     )
+    return isOurs
   }
 
-  /** The link does not deliver the message, so the mailbox gets it. Fails if the outbox was too full to take it. */
-  #release(id: string, problem?: unknown): void {
+  /** The leading tab says what became of a message. */
+  settledByTab(id: string, outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>): void {
+    if (!this.#sending.has(id)) return
+    if ('via' in outcome) return this.mailed(id)
+    const { code, message, hint } = outcome
+    this.#mailFailed(id, new WaypostError(code, message.replace(`. ${hint}`, ''), { hint }))
+  }
+
+  close(): void {
+    this.#isClosed = true
+    const message =
+      'closed before the message was delivered; it may still leave when this identity is used again'
+    for (const { line, reject } of this.#sending.values())
+      if (line !== undefined) reject(new WaypostError('closed', message))
+    this.#sending.clear()
+    for (const { stall } of this.#lines.values()) stall?.cancel()
+    this.#lines.clear()
+  }
+
+  // ---- the link ------------------------------------------------------------------------------------------------
+
+  #lineOf({ to, priority }: MailedMessage): Line {
+    const key = `${priority} ${to}`
+    const line = this.#lines.get(key) ?? {
+      key,
+      to,
+      held: new Set(),
+      unread: new Set(),
+      onLink: new Set(),
+      waiting: new Map(),
+      stall: undefined,
+    }
+    this.#lines.set(key, line)
+    return line
+  }
+
+  /** Gives waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while any message is held. */
+  #advance(line: Line): void {
+    if (this.#lines.get(line.key) !== line) return
+    if (line.waiting.size > 0 && [...line.unread].every((id) => line.onLink.has(id)))
+      for (const [id, sendByLink] of line.waiting) void this.#sendByLink(line, id, sendByLink)
+    if (line.held.size > 0) line.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(line))
+    else cancelStall(line)
+    if (line.held.size + line.unread.size + line.onLink.size === 0) this.#lines.delete(line.key)
+  }
+
+  async #sendByLink(line: Line, id: string, send: NonNullable<OutgoingMessage['sendByLink']>): Promise<void> {
+    const { message } = this.#sending.get(id) as Sending
+    line.waiting.delete(id)
+    line.onLink.add(id)
+    try {
+      const via = await send(message.ttlMs ?? MAIL_TTL_MS)
+      line.onLink.delete(id)
+      line.unread.delete(id)
+      cancelStall(line)
+      if (this.#sending.has(id)) this.#deliveredByLink(message)
+      this.#cancel(id)
+      this.#take(id)?.resolve({ id, via })
+    } catch (problem) {
+      const error = asWaypostError(problem)
+      if (error.code === 'peer-unreachable' || error.code === 'timeout') {
+        if (line.onLink.has(id)) this.peerLeft(line.to)
+        return
+      }
+      line.onLink.delete(id)
+      // If the client was closed, the message stays in the outbox and leaves when the identity is used again.
+      if (error.code !== 'closed') this.#cancel(id)
+      this.#fail(id, error)
+    }
+    this.#advance(line)
+  }
+
+  /** Lets the outbox mail the messages that it held back. */
+  #release(line: Line): void {
+    const ids = [...line.held]
+    line.held.clear()
+    line.waiting.clear()
+    for (const id of ids) line.unread.add(id)
+    for (const id of ids) {
+      if (this.#outbox?.has(id)) this.#outbox.give({ kind: 'release', id })
+      else this.#store(id)
+    }
+    this.#advance(line)
+  }
+
+  // ---- the outbox ----------------------------------------------------------------------------------------------
+
+  #store(id: string): void {
     const sending = this.#sending.get(id)
-    if (sending === undefined) return
-    sending.isOnLink = false
-    if (this.#outbox === undefined) this.#store(id)
-    else if (this.#outbox.has(id)) this.#outbox.give({ kind: 'release', id })
-    else if (problem !== undefined) this.#fail(id, storageError(problem))
+    if (sending === undefined || sending.mailError !== undefined) return
+    const { message, line } = sending
+    const isHeld = line?.held.has(id) === true
+    if (this.#outbox !== undefined) this.#add(this.#outbox, id, message, isHeld)
+    else if (isHeld) return
+    else if (this.#problem !== undefined) this.#mailFailed(id, asWaypostError(this.#problem))
+    else if (line !== undefined) this.#tabs.post({ kind: 'send', message })
+  }
+
+  #add(outbox: Outbox, id: string, message: MailedMessage, isHeld: boolean): void {
+    if (outbox.has(id)) return // An earlier leader stored it.
+    const { to, priority, data, ttlMs = MAIL_TTL_MS } = message
+    if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX || outbox.bytes + data.length > MAIL_OUTBOX_BYTES_MAX) {
+      if (isHeld) return // There may be room by the time it is released.
+      const problem = `the outbox is full (${MAIL_OUTBOX_MESSAGES_MAX} messages, or ${MAIL_OUTBOX_BYTES_MAX} bytes)`
+      return this.#mailFailed(id, new WaypostError('queue-full', problem))
+    }
+    const sentAtMs = wallClockMs()
+    outbox.add(id, { to, priority, sentAtMs, expiresAtMs: sentAtMs + ttlMs }, partsOf(data), isHeld)
   }
 
   #cancel(id: string): void {
     if (this.#outbox !== undefined) this.#outbox.give({ kind: 'cancel', id })
-    else if (this.#sending.get(id)?.isOnLink === false) this.#tabs.post({ kind: 'cancel', id })
+    else if (this.#sending.get(id)?.line?.held.has(id) === false) this.#tabs.post({ kind: 'cancel', id })
   }
 
-  #store(id: string): void {
+  /** The link may still deliver the message. For example, a slow peer without an identity has no mailbox. */
+  #mailFailed(id: string, error: WaypostError): void {
     const sending = this.#sending.get(id)
-    if (sending === undefined) return
-    const { message, isOnLink } = sending
-    if (this.#outbox !== undefined) this.#add(this.#outbox, id, message, isOnLink)
-    else if (isOnLink) return
-    else if (this.#problem !== undefined) this.#fail(id, storageError(this.#problem))
-    else if (!sending.isOfOtherTab) this.#tabs.post({ kind: 'send', message })
+    if (sending?.line?.onLink.has(id)) sending.mailError = error
+    else this.#fail(id, error)
   }
 
-  #add(outbox: Outbox, id: string, message: MailedMessage, isOnLink: boolean): void {
-    if (outbox.has(id)) return // An earlier run of the client stored it.
-    const { to, priority, data, ttlMs = MAIL_TTL_MS } = message
-    const isFull =
-      outbox.size >= MAIL_OUTBOX_MESSAGES_MAX || outbox.bytes + data.length > MAIL_OUTBOX_BYTES_MAX
-    if (isFull) {
-      if (isOnLink) return // The link may still deliver it.
-      const problem = `the outbox is full (${MAIL_OUTBOX_MESSAGES_MAX} messages, or ${MAIL_OUTBOX_BYTES_MAX} bytes)`
-      this.#fail(id, new WaypostError('queue-full', problem))
-      return
-    }
-    const sentAtMs = Date.now()
-    outbox.add(id, { to, priority, sentAtMs, expiresAtMs: sentAtMs + ttlMs }, partsOf(data), isOnLink)
+  #fail(id: string, error: WaypostError): void {
+    this.#sending.get(id)?.line?.unread.delete(id)
+    this.#take(id)?.reject(error)
+  }
+
+  /** Removes a message whose outcome is known. */
+  #take(id: string): Sending | undefined {
+    const sending = this.#sending.get(id)
+    this.#sending.delete(id)
+    if (sending?.line === undefined) return sending
+    sending.line.held.delete(id)
+    sending.line.waiting.delete(id)
+    this.#advance(sending.line)
+    return sending
   }
 }
 
-function storageError(problem: unknown): WaypostError {
+function forgetBefore({ unread }: Line, id: string): void {
+  for (const earlier of unread) {
+    if (earlier === id) return
+    unread.delete(earlier)
+  }
+}
+
+function cancelStall(line: Line): void {
+  line.stall?.cancel()
+  line.stall = undefined
+}
+
+function asWaypostError(problem: unknown): WaypostError {
   if (problem instanceof WaypostError) return problem
   return lateError('storage-failed', `mail failed: ${String(problem)}`, { cause: problem })
 }

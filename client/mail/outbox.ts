@@ -1,6 +1,7 @@
 // Runs the outbox: stores messages, encrypts each when its turn has come, and puts it into the peer's mailbox. protocol/mail/outbox.ts
 // decides when. Each step is stored before it takes effect outside this device.
 
+import { WaypostError } from '../../protocol/core/errors.ts'
 import type { PeerId } from '../../protocol/core/peer-id.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
@@ -15,12 +16,12 @@ import {
   type OutboxInput,
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
-import { MachineRunner, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/machine-runner.ts'
 import type { DeviceAddress } from './address.ts'
 import { DeviceDirectory } from './device-directory.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
-import { bytesOf, contentsOf, type OutboxMessage, saveMessage } from './outbox-message.ts'
+import { bytesOf, COPY_SUFFIX, contentsOf, type OutboxMessage, saveMessage } from './outbox-message.ts'
 import type { MailState, PeerState } from './state.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut } from './storage.ts'
 
@@ -35,17 +36,27 @@ type Recipients = Map<DeviceAddress, Bundle | undefined>
 /** Refusals that a retry does not change. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
 
-/** Messages outlive the page, so the machine runs on wall-clock time. */
-const WALL_CLOCK = {
-  nowMs: () => Date.now(),
-  setAlarm: (atMs: number, ring: () => void) => setAlarm(nowMs() + Math.max(0, atMs - Date.now()), ring),
+/**
+ * A clock that counts the time that the device slept, because mail must expire then too. It follows the wall clock forwards but never
+ * backwards, so setting the date back does not delay retries.
+ */
+function forwardClock(): Time {
+  let offsetMs = wallClockMs() - nowMs()
+  const read = () => {
+    offsetMs = Math.max(offsetMs, wallClockMs() - nowMs())
+    return nowMs() + offsetMs
+  }
+  return { nowMs: read, setAlarm: (atMs, ring) => setAlarm(nowMs() + Math.max(0, atMs - read()), ring) }
 }
+
+type StoredMessages = readonly (readonly [id: string, message: OutboxMessage])[]
 
 export class Outbox {
   readonly #state: MailState
   readonly devices: DeviceDirectory
   readonly #servers: () => MailServers
   readonly #listener: OutboxListener
+  readonly #clock = forwardClock()
   readonly #machine = new OutboxMachine(Math.random)
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
   readonly #messages = new Map<string, OutboxMessage>()
@@ -60,11 +71,11 @@ export class Outbox {
     this.#access = new MailboxAccess(state, network, servers)
     this.#servers = servers
     this.#listener = listener
-    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), WALL_CLOCK)
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#clock)
   }
 
-  /** Adds the messages that earlier runs of the client left. */
-  async restore(): Promise<void> {
+  /** Reads the messages that earlier leaders left, in the order in which they were sent. */
+  async readStored(): Promise<StoredMessages> {
     const stored = new Map(await this.#state.storage.list(OUT))
     const records: { id: string; record: OutRecord }[] = []
     for (const [name, bytes] of stored) {
@@ -73,12 +84,28 @@ export class Outbox {
       if (record !== undefined) records.push({ id, record })
     }
     records.sort((one, other) => one.record.order - other.record.order)
-    for (const { id, record } of records) {
+    return records.flatMap(({ id, record }) => {
       const parts = Array.from({ length: record.parts }, (_, i) => stored.get(outName(id, i)))
-      if (!parts.every((part) => part !== undefined)) continue
-      this.#nextOrder = Math.max(this.#nextOrder, record.order + 1)
-      this.#add(id, { record, parts }, { kept: true })
+      if (parts.every((part) => part !== undefined)) return [[id, { record, parts }] as const]
+      this.#listener.failed(id, record.to as PeerId, record.isMessage, 'broken', undefined)
+      void this.#erase(id, () => record.parts)
+      return []
+    })
+  }
+
+  restore(messages: StoredMessages): void {
+    for (const [id, message] of messages) {
+      this.#nextOrder = Math.max(this.#nextOrder, message.record.order + 1)
+      this.#add(id, message, { kept: true })
     }
+  }
+
+  /** Ids of the application's messages, without receipts and without copies of messages that a link has delivered. */
+  get messageIds(): readonly string[] {
+    const messages = [...this.#messages].filter(
+      ([id, { record }]) => record.isMessage && !id.endsWith(COPY_SUFFIX),
+    )
+    return messages.map(([id]) => id)
   }
 
   get size(): number {
@@ -124,7 +151,8 @@ export class Outbox {
   #add(id: string, message: OutboxMessage, how: { held?: boolean; kept?: boolean }): void {
     this.#messages.set(id, message)
     this.#bytes += bytesOf(message)
-    const { to, priority, expiresAtMs, parts, stored } = message.record
+    const { to, priority, parts, stored } = message.record
+    const expiresAtMs = this.#clock.nowMs() + message.record.expiresAtMs - wallClockMs()
     const sealed = stored === undefined ? undefined : { envelopes: parts, stored }
     this.#runner.give({ kind: 'add', item: { id, to, priority, expiresAtMs, sealed }, ...how })
   }
@@ -138,7 +166,7 @@ export class Outbox {
       case 'put':
         return void this.#put(effect.id, effect.envelope)
       case 'forget':
-        return void this.#delete(effect.id, effect.kept)
+        return this.#delete(effect.id, effect.kept)
       case 'mailed': {
         const record = this.#messages.get(effect.id)?.record
         return record && this.#listener.mailed(effect.id, record.to as PeerId, record.isMessage)
@@ -163,18 +191,22 @@ export class Outbox {
     })
   }
 
-  /** Waits for its turn, because the message may just be stored. If deleting fails, the next run puts a copy that the mailbox knows. */
-  async #delete(id: string, isStored: boolean): Promise<void> {
+  #delete(id: string, isStored: boolean): void {
     const message = this.#messages.get(id)
     if (message === undefined) return
     this.#bytes -= bytesOf(message)
     this.#messages.delete(id)
     this.#problems.delete(id)
-    if (!isStored) return
+    // The parts are counted later, because the message may be in the middle of being encrypted.
+    if (isStored) void this.#erase(id, () => message.parts.length)
+  }
+
+  /** If this fails, which the status shows, the next run puts a copy that the mailbox knows. */
+  async #erase(id: string, countParts: () => number): Promise<void> {
     await this.#state
       .inTurn(async () => {
         const changes: Changes = new Map([[OUT + id, undefined]])
-        for (let i = 0; i < Math.max(1, message.parts.length); i++) changes.set(outName(id, i), undefined)
+        for (let i = 0; i < Math.max(1, countParts()); i++) changes.set(outName(id, i), undefined)
         await this.#state.storage.commit(changes)
       })
       .catch(() => {})
@@ -192,6 +224,10 @@ export class Outbox {
     if (record === undefined) return
     try {
       const recipients = await this.#recipientsOf(record)
+      if (recipients instanceof WaypostError) {
+        this.#problems.set(id, recipients)
+        return this.#runner.give({ kind: 'unsealed', id, why: 'refused' })
+      }
       if (typeof recipients === 'string') return this.#runner.give({ kind: 'unsealed', id, why: recipients })
       const envelopes = await this.#state.inTurn(() =>
         this.#encryptInTurn(id, record.to as PeerId, recipients),
@@ -207,16 +243,16 @@ export class Outbox {
     to,
     isMessage,
     sentAtMs,
-  }: OutRecord): Promise<Recipients | 'no-mailbox' | 'refused' | 'later'> {
+  }: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
     const peer = to as PeerId
     const addresses = isMessage ? await this.devices.addressesOf(peer, sentAtMs) : this.#state.writersOf(peer)
     if (addresses === undefined) return 'later'
     const recipients: Recipients = new Map()
-    let why: 'no-mailbox' | 'refused' | 'later' = 'no-mailbox'
+    let why: 'no-mailbox' | 'later' | WaypostError = 'no-mailbox'
     for (const address of addresses) {
       const bundle = await this.#access.fetchBundle(address)
       if (bundle === 'unreachable') return 'later'
-      if (typeof bundle !== 'string') recipients.set(address, bundle)
+      if (typeof bundle !== 'string' && !(bundle instanceof WaypostError)) recipients.set(address, bundle)
       else if (why !== 'later') why = bundle
     }
     return recipients.size > 0 ? recipients : why
@@ -239,7 +275,7 @@ export class Outbox {
       const card = this.#cardFor(address, message.record.isMessage)
       let { correspondence } = before
       for (const [i, content] of contentsOf(id, message, receipts, card).entries()) {
-        const options = { nowMs: Date.now(), bundle: i === 0 ? bundle : undefined }
+        const options = { nowMs: wallClockMs(), bundle: i === 0 ? bundle : undefined }
         const sealed = await seal(state.suite, me, correspondence, encodeContent(content), options)
         correspondence = sealed.correspondence
         envelopes.push(sealed.envelope)
@@ -279,7 +315,7 @@ export class Outbox {
     const card = this.#state.access?.keys[0]
     const { correspondence, given } = this.#state.peer(to)
     if (card === undefined || (!isMessage && given === undefined)) return undefined
-    const hasAnswered = nextKind(correspondence, Date.now()) !== 'first'
+    const hasAnswered = nextKind(correspondence, wallClockMs()) !== 'first'
     return hasAnswered && given !== undefined && equalBytes(card, given) ? undefined : card
   }
 
@@ -306,7 +342,7 @@ export class Outbox {
       this.#runner.give({ kind: 'refused', id, reason: 'unreachable', retryAfterMs })
     try {
       const digest = await this.#state.suite.hash.sha256(envelope)
-      const ttlS = Math.max(1, Math.ceil((record.expiresAtMs - Date.now()) / 1_000))
+      const ttlS = Math.max(1, Math.ceil((record.expiresAtMs - wallClockMs()) / 1_000))
       const { apis, areAll } = this.#servers()
       for (const [i, api] of apis.entries()) {
         const isLast = i + 1 === apis.length
@@ -325,13 +361,14 @@ export class Outbox {
         return await refused(reason, retryAfterMs)
       }
     } catch {
-      retryLater() // The mailbox did not refuse the envelope, so the same one is put again.
+      // The proof of work was aborted, or a commit failed, which the status shows. The same envelope is put again.
+      retryLater()
     }
   }
 
   async #stored(id: string, message: OutboxMessage, index: number): Promise<void> {
     message.record = { ...message.record, stored: index + 1 }
-    // The next run need not put these envelopes again. If this is not saved it does, and the mailbox knows them.
+    // The next run need not put these envelopes again. If this commit fails it does, and the mailbox recognises them.
     if (index + 1 < message.parts.length && this.#messages.has(id))
       await this.#state.storage.commit(new Map([[OUT + id, packOut(message.record)]])).catch(() => {})
     this.#runner.give({ kind: 'stored', id })

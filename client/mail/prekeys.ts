@@ -4,8 +4,9 @@
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys, makePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_REPLENISH_MS } from '../../protocol/mail/device-limits.ts'
-import { MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
+import { MAIL_CLOCK_SKEW_MS, MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
+import { nowMs, wallClockMs } from '../core/machine-runner.ts'
 import type { MailboxApi } from './mailbox-api.ts'
 import type { MailState } from './state.ts'
 import type { Changes } from './storage.ts'
@@ -52,7 +53,7 @@ export class PrekeyPublisher {
     })
   }
 
-  /** Publishes what the edge lacks. `prekeysLeft` is how many one-time prekeys the mailbox says it has. */
+  /** Publishes what the edge lacks, or rejects. `prekeysLeft` is how many one-time prekeys the mailbox says it has. */
   publish(prekeysLeft: number): Promise<void> {
     this.#prekeysLeft = prekeysLeft
     this.#next ??= this.#busy.then(async () => {
@@ -60,7 +61,7 @@ export class PrekeyPublisher {
       await this.#publishAccess()
       await this.#publishPrekeys(this.#prekeysLeft)
     })
-    this.#busy = this.#next.catch(() => {})
+    this.#busy = this.#next.catch(() => {}) // The caller gets the error.
     return this.#next
   }
 
@@ -70,7 +71,7 @@ export class PrekeyPublisher {
 
   async #saveAccess(keys: readonly Uint8Array[]): Promise<void> {
     const changes: Changes = new Map()
-    this.#state.setAccess({ keys, madeAtMs: Date.now() }, changes)
+    this.#state.setAccess({ keys, madeAtMs: wallClockMs() }, changes)
     await this.#state.storage.commit(changes)
   }
 
@@ -78,7 +79,9 @@ export class PrekeyPublisher {
   async #publishAccess(): Promise<void> {
     const { access, address } = this.#state
     if (access === undefined || this.#accessKeys === access.keys) return
-    if (await this.#api.setAccessKeys(address, access.keys)) this.#accessKeys = access.keys
+    const problem = await this.#api.setAccessKeys(address, access.keys)
+    if (problem !== undefined) throw new Error(`the access keys are not published: ${problem}`)
+    this.#accessKeys = access.keys
   }
 
   async #publishPrekeys(prekeysLeft: number): Promise<void> {
@@ -86,29 +89,36 @@ export class PrekeyPublisher {
     this.#pending = (await this.#state.inTurn(() => this.#makePrekeys(prekeysLeft))) ?? this.#pending
     const pending = this.#pending
     if (pending === undefined) return
-    if (!(await this.#api.publishPrekeys(this.#state.address, pending.bytes))) return
+    const problem = await this.#api.publishPrekeys(this.#state.address, pending.bytes)
+    if (problem !== undefined) throw new Error(`the prekeys are not published: ${problem}`)
     this.#pending = undefined
-    await this.#published?.set(pending.hour).catch(() => {}) // Then the next run publishes the same again.
+    await this.#published?.set(pending.hour).catch(() => {}) // The status shows it, and the next run publishes again.
   }
 
   /** Returns undefined if the edge has fresh prekeys, and enough of them. */
   async #makePrekeys(prekeysLeft: number): Promise<Publication | undefined> {
     const { suite, me } = this.#state
-    const nowMs = Date.now()
-    const known = forgetOldPrekeys(this.#state.prekeys, nowMs)
+    const dateMs = wallClockMs()
+    const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
     const newest = known.signed[0]
-    const isFresh = newest !== undefined && nowMs - newest.madeHour * HOUR_MS < MAIL_PREKEY_ROTATION_MS
-    const isPublished =
-      this.#published === undefined || (await this.#published.get().catch(() => 0)) === newest?.madeHour
-    const areEnough = prekeysLeft > MAILBOX_PREKEYS_LOW || nowMs - this.#madeAtMs < MAIL_REPLENISH_MS
+    const ageMs = newest === undefined ? Number.POSITIVE_INFINITY : dateMs - newest.madeHour * HOUR_MS
+    // A prekey from the future was made while the clock was wrong, and nobody accepts it.
+    const isFresh = ageMs < MAIL_PREKEY_ROTATION_MS && ageMs > -MAIL_CLOCK_SKEW_MS
+    if (isFresh && this.#pending !== undefined) return undefined
+    const isPublished = this.#published === undefined || (await this.#published.get()) === newest?.madeHour
+    const areEnough = prekeysLeft > MAILBOX_PREKEYS_LOW || nowMs() - this.#madeAtMs < MAIL_REPLENISH_MS
     if (isFresh && isPublished && areEnough) return undefined
     const made = await (isFresh
-      ? replenish(suite, me, nowMs, known, areEnough ? 0 : undefined)
-      : makePrekeys(suite, me, nowMs, known))
+      ? replenish(suite, me, dateMs, known, areEnough ? 0 : undefined)
+      : makePrekeys(suite, me, dateMs, known))
     const changes: Changes = new Map()
     this.#state.setPrekeys(made.prekeys, changes)
-    await this.#state.storage.commit(changes)
-    this.#madeAtMs = nowMs
+    await this.#state.storage.commit(changes).catch((problem: unknown) => {
+      // Otherwise the next attempt would find fresh keys in memory, and publish nothing.
+      this.#state.setPrekeys(known, new Map())
+      throw problem
+    })
+    this.#madeAtMs = nowMs()
     return { bytes: made.publication, hour: made.prekeys.signed[0]?.madeHour ?? 0 }
   }
 }

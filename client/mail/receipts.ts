@@ -1,4 +1,4 @@
-// Sends receipts to the senders of messages: over a link, with the next message to them, or after two seconds in an envelope of its own.
+// Sends receipts to the senders of messages: at once over a link, or else with the next message to them, or after two seconds in an envelope of its own.
 
 import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent, type MailReceipt } from '../../protocol/mail/envelope-content.ts'
@@ -18,6 +18,7 @@ export class Receipts {
   readonly #sender: ReceiptSender
   readonly #timers = new Map<PeerId, ReturnType<typeof setTimeout>>()
   readonly #sending = new Set<PeerId>()
+  #isClosed = false
 
   constructor(state: MailState, sender: ReceiptSender) {
     this.#state = state
@@ -35,7 +36,12 @@ export class Receipts {
   }
 
   sendSoon(to: PeerId): void {
-    if (this.#timers.has(to)) return
+    this.sendNow(to, false) // The peer may be holding its next message back until it has the receipt.
+    this.#sendLater(to)
+  }
+
+  #sendLater(to: PeerId): void {
+    if (this.#timers.has(to) || this.#isClosed) return
     const timer = setTimeout(() => {
       this.#timers.delete(to)
       this.sendNow(to, true)
@@ -46,7 +52,7 @@ export class Receipts {
   /** Sends over the link. Without a link the receipts are mailed, if `byMail` allows it and the peer gave us an access key. */
   sendNow(to: PeerId, byMail: boolean): void {
     const receipts = this.#state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
-    if (receipts.length === 0 || this.#sending.has(to)) return
+    if (receipts.length === 0 || this.#sending.has(to) || this.#isClosed) return
     const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
     if (sent === undefined) {
       // A peer that never gave us an access key has no open mailbox, or wants no mail.
@@ -55,17 +61,16 @@ export class Receipts {
     }
     this.#sending.add(to)
     void sent
+      .then(() => this.#remove(to, receipts))
+      .finally(() => this.#sending.delete(to))
       .then(
-        () => this.#remove(to, receipts),
-        () => {},
+        () => this.sendRest(to),
+        () => this.#sendLater(to), // The link or the storage failed. The next attempt may use the mailbox.
       )
-      .finally(() => {
-        this.#sending.delete(to)
-        this.sendRest(to)
-      })
   }
 
   close(): void {
+    this.#isClosed = true
     for (const timer of this.#timers.values()) clearTimeout(timer)
     this.#timers.clear()
   }

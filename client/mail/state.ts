@@ -18,6 +18,7 @@ import { MAIL_PEERS_MAX, MAIL_UNSENT_RECEIPTS_MAX } from '../../protocol/mail/de
 import type { MailReceipt } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
 import type { Storage } from '../core/identity/storage.ts'
+import { wallClockMs } from '../core/machine-runner.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from './address.ts'
 import { MessageIds } from './message-ids.ts'
 import {
@@ -82,8 +83,17 @@ export class MailState {
   /** Runs the work when earlier work is done. Everything that reads the state and then changes it runs so. */
   inTurn<Result>(work: () => Promise<Result>): Promise<Result> {
     const done = this.#lastTurn.then(work)
-    this.#lastTurn = done.catch(() => {})
+    this.#lastTurn = done.catch(() => {}) // The caller gets the error.
     return done
+  }
+
+  /** Saves the ids of messages that links delivered. After a failure, which the status shows, the next commit of ids includes them. */
+  saveIds(): Promise<void> {
+    return this.inTurn(async () => {
+      const changes: Changes = new Map()
+      this.ids.save(changes)
+      if (changes.size > 0) await this.storage.commit(changes).catch(() => this.ids.unsaved(changes))
+    })
   }
 
   // ---- peers ---------------------------------------------------------------------------------------------------
@@ -91,7 +101,7 @@ export class MailState {
   peer(id: DeviceAddress): PeerState {
     const { peer, device } = splitAddress(id)
     const fresh = () => ({
-      ...newCorrespondence(parsePeerId(peer), Date.now()),
+      ...newCorrespondence(parsePeerId(peer), wallClockMs()),
       mailbox: parsePeerId(device),
     })
     return this.#peers.get(id) ?? { correspondence: fresh(), card: undefined, given: undefined }

@@ -1,17 +1,19 @@
-// Connects the tabs of one identity. One of them does the mail for all: it has the mailbox, sends the messages of the others, and passes on
-// what arrives. In Node this connects clients of one process. Other processes wait until the mail is theirs.
+// Connects the tabs of one identity. The leader (see election.ts) has the mailbox, sends the messages of the others, and passes on
+// what arrives. In Node this connects the clients of one process. Other processes wait until they are elected.
 
-import type { ErrorCode } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/errors.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { OutgoingMessage, ReceivedMessage } from '../core/features/away-handler.ts'
 
-export type MailedMessage = Omit<OutgoingMessage, 'byLink' | 'signal'>
+export type MailedMessage = Omit<OutgoingMessage, 'sendByLink' | 'signal'>
 
 export type TabMessage =
-  /** A new tab asks whether another one does the mail. */
-  | { readonly kind: 'hello' }
-  /** This tab does the mail. Others send it their messages again. */
+  /** A follower asks whether there is a leader, and the leader answers. */
+  | { readonly kind: 'ping' | 'pong' }
+  /** This tab is the new leader. The others send it their messages again. */
   | { readonly kind: 'elected' }
+  /** This tab is no longer the leader. */
+  | { readonly kind: 'resigned' }
   | { readonly kind: 'send'; readonly message: MailedMessage }
   /** A link delivered this message to one device of the peer. */
   | { readonly kind: 'copy'; readonly message: MailedMessage }
@@ -19,7 +21,7 @@ export type TabMessage =
   | {
       readonly kind: 'settled'
       readonly id: string
-      readonly outcome: Receipt | { readonly code: ErrorCode; readonly message: string }
+      readonly outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>
     }
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
   /** The application of this tab has handled a received message. */

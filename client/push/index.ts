@@ -82,6 +82,7 @@ async function ask(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<
       throw new WaypostError('edge-unreachable', `${edge.url.origin} does not answer`, { cause })
     })
     if (response.ok) return response
+    // A proxy may answer with a page instead of JSON. Then the error names the status.
     const { code, message = `status ${response.status}` } =
       (await response.json().catch(() => undefined))?.error ?? {}
     if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {

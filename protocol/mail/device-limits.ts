@@ -4,6 +4,11 @@ import { KIB, MIB } from '../core/units.ts'
 
 /** A message is stored on the device if a link has not delivered it within this time. Nearly all acknowledgements are faster. */
 export const MAIL_KEEP_AFTER_MS = 250
+/**
+ * Messages that wait for a link are mailed as well once it has delivered none of them for this long. The peer may have crashed, which
+ * takes longer to find out than `send()` waits by default.
+ */
+export const MAIL_LINK_STALL_MS = 5_000
 /** Messages that are encrypted or sent to a mailbox at the same time. The other connections of the browser are left for the page. */
 export const MAIL_PUTS_MAX = 4
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */

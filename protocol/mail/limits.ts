@@ -29,7 +29,7 @@ export const MAIL_PREKEY_ROTATION_MS = 7 * 24 * 3_600_000
 export const MAIL_LATE_MS = 30 * 24 * 3_600_000
 /** How long a sender repeats its introduction while the peer does not answer. After it, the sender needs a new bundle. */
 export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
-/** How far clocks may differ. The most common mistake is a wrong time zone. Beyond it: `too-early` or `hour`. */
+/** How far clocks may differ. The most common mistake is a wrong time zone. Prekeys from further in the future are `too-early`. */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
  * Signed prekeys that an owner keeps. Weekly rotation needs seven, because introductions are repeated and arrive late. A forged envelope

@@ -232,6 +232,23 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await other.release()
   },
 
+  'refuses the commits of a tab whose fence another tab has replaced': async (host) => {
+    const [one, other] = [await host.open('alice'), await host.open('alice')]
+    let lost = 0
+    const stale = await one.storage.fence('tab', () => lost++)
+    const unrelated = await one.storage.fence('tabs', () => lost++)
+    await stale(changesOf({ a: bytes(1), b: bytes(1) }))
+    const current = await other.storage.fence('tab', () => lost++)
+    await current(changesOf({ a: bytes(2) }))
+    await expectCode('storage-failed', stale(changesOf({ a: bytes(3), b: undefined })))
+    await expectCode('storage-failed', stale(changesOf({})))
+    expectThat(lost === 2, 'each refusal is reported')
+    await current(changesOf({ c: bytes(2) }))
+    await unrelated(changesOf({ d: bytes(1) }))
+    await expectEntries(other.storage, { a: bytes(2), b: bytes(1), c: bytes(2), d: bytes(1) })
+    await Promise.all([one.release(), other.release()])
+  },
+
   'finishes its commits when it closes, and accepts no more': async (host) => {
     const { storage, release } = await host.open('alice')
     const committing = [0, 1, 2].map((i) => storage.commit(changesOf({ [i]: bytes(i) })))

@@ -154,6 +154,61 @@ describe('mail in three tabs of one identity', () => {
   })
 })
 
+describe('mail while the leading tab is suspended', () => {
+  /** Each suspends the page, and returns a function that resumes it. */
+  const suspensions: Record<string, (page: Page) => Promise<() => Promise<unknown>>> = {
+    // Playwright keeps its pages visible, and Chromium does not freeze those. So the event and the stop are made separately.
+    'frozen by the browser': async (page) => {
+      await page.evaluate(() => document.dispatchEvent(new Event('freeze')))
+      const resume = await pauses(page)
+      return () => resume().then(() => page.evaluate(() => document.dispatchEvent(new Event('resume'))))
+    },
+    'stopped without any event': pauses,
+  }
+
+  async function pauses(page: Page): Promise<() => Promise<unknown>> {
+    const session = await page.context().newCDPSession(page)
+    await session.send('Debugger.enable')
+    const paused = new Promise((resolve) => session.once('Debugger.paused', resolve))
+    const evaluated = session.send('Runtime.evaluate', { expression: 'debugger' })
+    await paused
+    return () => session.send('Debugger.resume').then(() => evaluated)
+  }
+
+  it.each(Object.entries(suspensions))(
+    'tab that is %s: another tab takes over, and mail still works after it resumes',
+    async (_, suspend) => {
+      const [first, bob] = [await browser.page(), await browser.page()]
+      const second = await browser.tabBeside(first)
+      const [adaId, bobId] = [await arrives(first), await arrives(bob)]
+      await Promise.all([isOpen(first), isOpen(bob)])
+      await arrives(second)
+      const texts: string[] = []
+      // Each exchange advances the ratchet, so keys from before it are stale.
+      const exchange = async (tab: Page, text: string) => {
+        texts.push(text)
+        await sends(tab, bobId, text)
+        await expect.poll(() => textsOf(bob)).toEqual(texts)
+        await sends(bob, adaId, text)
+        await expect.poll(async () => (await textsOf(tab)).at(-1)).toBe(text)
+      }
+      await exchange(first, 'before')
+      const resume = await suspend(first)
+      await exchange(second, 'meanwhile')
+      await exchange(second, 'still suspended')
+      await resume()
+      await exchange(first, 'resumed')
+      await expect.poll(async () => (await statusOf(first))?.state).toBe('waiting')
+      await leaves(second)
+      await exchange(first, 'leading again')
+      const heard = await textsOf(first)
+      expect(heard).toEqual(texts.filter((text) => heard.includes(text)))
+      for (const page of [first, bob])
+        expect(await page.evaluate(() => (mailed.waypost.status().report as Report).drops)).toEqual({})
+    },
+  )
+})
+
 describe('mail written offline', () => {
   // 0: the page closes directly after it called send().
   it.each([0, 300])(

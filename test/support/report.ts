@@ -39,7 +39,12 @@ export interface Report {
   readonly crypto: Readonly<Record<string, string>>
   readonly drops: Readonly<Record<string, number>>
   readonly failures?: Readonly<Record<string, { readonly count: number; readonly last: string }>>
-  readonly mail?: { readonly state: string; readonly outbox: number; readonly inbox: number }
+  readonly mail?: {
+    readonly state: string
+    readonly outbox: number
+    readonly inbox: number
+    readonly error?: string
+  }
   readonly mesh?: { readonly neighbours: number; readonly held: number }
 }
 

@@ -63,6 +63,8 @@ export class Channels<From> {
   /** Begins at random, so that a late reply to an earlier page answers nothing. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
+  /** Number of reliable messages of the application whose `send()` has not settled. */
+  unsent = 0
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -173,7 +175,12 @@ export class Channels<From> {
     const most = options.reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX
     if (bytes.length > most)
       throw new WaypostError('too-large', `send: the message has ${bytes.length} bytes; ${most} are allowed`)
-    const receipt = { id: toBase64url(id), via: await this.#owner.send(bytes, options, id) }
+    const counted = Number(options.reliable !== false && !channel.startsWith(RESERVED))
+    this.unsent += counted
+    const via = await this.#owner.send(bytes, options, id).finally(() => {
+      this.unsent -= counted
+    })
+    const receipt = { id: toBase64url(id), via }
     if (receipt.via === 'mailbox') this.#mailed.set(receipt.id, channel)
     return receipt
   }

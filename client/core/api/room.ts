@@ -256,6 +256,10 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     return this.#roster
   }
 
+  get unsent(): number {
+    return this.#channels.unsent
+  }
+
   /** Members of small rooms are all linked with each other. In large rooms that would be too many links. */
   get #isLarge(): boolean {
     return this.#members.size >= SMALL_ROOM_PEERS_MAX

@@ -89,7 +89,7 @@ export interface Status {
   readonly transport: 'websocket' | 'http'
   /** The NAT of this device. The first direct attempt measures it. */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
-  /** Messages that no peer and no mailbox has yet. */
+  /** Number of your reliable messages that no peer and no mailbox has yet, including mail that waits in the outbox. */
   readonly unsent: number
   readonly links: readonly {
     readonly peer: PeerId

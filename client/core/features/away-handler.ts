@@ -13,8 +13,8 @@ export interface OutgoingMessage {
   /** Undefined: as long as the feature keeps messages by default. */
   readonly ttlMs: number | undefined
   readonly signal: AbortSignal | undefined
-  /** Settles when the link has delivered the message, or gave up. Undefined if no link leads to the peer. */
-  readonly byLink: Promise<Via> | undefined
+  /** Gives the message to the link, and settles when that has delivered it or given up. Undefined if no link leads to the peer. */
+  readonly sendByLink: ((timeoutMs: number) => Promise<Via>) | undefined
 }
 
 export interface ReceivedMessage {
@@ -26,6 +26,8 @@ export interface ReceivedMessage {
 
 /** Implemented by the feature. */
 export interface AwayHandler {
+  /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
+  readonly inherited: number
   /** Called for every message, because any link may fail. Resolves when the peer, or its mailbox, has the message. */
   send(message: OutgoingMessage): Promise<Receipt>
   /**

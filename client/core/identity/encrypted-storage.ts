@@ -9,7 +9,9 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
-import type { Changes, Entry, EntryRange, Storage } from './storage.ts'
+import { lateError } from '../../../protocol/core/late-errors.ts'
+import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
 /** An identity as a device keeps it. Without the key it does not open, and in a browser the key cannot be exported. */
 export interface StoredIdentity {
@@ -27,11 +29,19 @@ export interface Database {
   add(identity: StoredIdentity): Promise<boolean>
   /** Resolves to the rows from `from` until just before `to`, in the order of their places. */
   read(from: string, to: string, limit?: number): Promise<readonly Row[]>
-  /** Changes all rows or none. They are on the disk when it resolves. */
-  write(changes: Changes): Promise<void>
+  /** Changes all rows or none. They are on the disk when it resolves. Resolves to false, and changes nothing, if the fence is outdated. */
+  write(changes: Changes, fence?: Fence): Promise<boolean>
+  /** Makes this the only valid fence of its name. */
+  raise(fence: Fence): Promise<void>
   /** Resolves when no other tab or process has the lock. Rejects when the signal is aborted. */
-  lock(name: string, signal: AbortSignal): Promise<() => void>
+  lock(name: string, options: LockOptions & { readonly signal: AbortSignal }): Promise<() => void>
   close(): void
+}
+
+/** A fencing token. Its row has a place that begins with '~', which sorts after the places of all entries. */
+export interface Fence {
+  readonly name: string
+  readonly token: string
 }
 
 /** Where identities are kept: the IndexedDB of a browser, or a directory of Node. */
@@ -71,19 +81,40 @@ export async function encryptedStorage(
       throw problem
     })
   }
+  const write = async <Input, Result>(
+    prepare: () => Promise<Input>,
+    work: (input: Input) => Promise<Result>,
+  ) => {
+    closing.signal.throwIfAborted()
+    const [preparing, earlier] = [prepare(), commits]
+    const writing = Promise.all([preparing, earlier]).then(([input]) => work(input))
+    commits = Promise.allSettled([earlier, writing]).then(() => {}) // The caller gets the error.
+    return writing
+  }
+  const commit = (changes: Changes, fence?: Fence) =>
+    write(
+      () => sealAll(encryption, changes),
+      (rows) => database.write(rows, fence),
+    )
   return {
     get: (key) => read(() => readEntry(database, encryption, key)),
     list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
-    commit: async (changes) => {
-      closing.signal.throwIfAborted()
-      const committing = Promise.all([sealAll(encryption, changes), commits]).then(([rows]) =>
-        database.write(rows),
-      )
-      commits = committing.catch(() => {})
-      return committing
+    commit: async (changes) => void (await commit(changes)),
+    fence: async (name, onLost) => {
+      const fence = { name: await encryption.placeOf(name), token: toBase64url(keeping.suite.random(16)) }
+      await write(async () => fence, database.raise.bind(database))
+      return async (changes) => {
+        if (await commit(changes, fence)) return
+        onLost()
+        throw lateError(
+          'storage-failed',
+          `the commit was refused because another tab has taken over '${name}'`,
+        )
+      }
     },
-    lock: async (name) => {
-      const release = await database.lock(name, closing.signal)
+    lock: async (name, options = {}) => {
+      const signal = AbortSignal.any([closing.signal, options.signal ?? closing.signal])
+      const release = await database.lock(name, { ...options, signal })
       locks.add(release)
       return () => {
         if (locks.delete(release)) release()

@@ -54,7 +54,8 @@ function laterStorage(): Storage {
       const copies = [...changes].map(([key, value]) => [key, value?.slice()] as const)
       await (await open()).commit(new Map(copies))
     },
-    lock: async (name) => (await open()).lock(name),
+    lock: async (...args) => (await open()).lock(...args),
+    fence: async (...args) => (await open()).fence(...args),
   }
 }
 

@@ -4,12 +4,14 @@
 import type { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
-import type { Database, Device, Row, StoredIdentity } from './encrypted-storage.ts'
+import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
+import type { LockOptions } from './storage.ts'
 
 const PREFIX = 'waypost identity '
 const STORE = 'rows'
 /** Sorts after the places of all entries. */
 const IDENTITY = '~identity'
+const FENCE = '~fence '
 
 export const browserDevice: Device = {
   where: 'in this browser',
@@ -20,8 +22,11 @@ export const browserDevice: Device = {
   },
   open: (name) =>
     attempt(async () => {
-      const request = indexedDB.open(PREFIX + name, 1)
-      request.onupgradeneeded = () => request.result.createObjectStore(STORE, { keyPath: 'place' })
+      const request = indexedDB.open(PREFIX + name, 2)
+      request.onupgradeneeded = ({ oldVersion }) => {
+        if (oldVersion === 0) request.result.createObjectStore(STORE, { keyPath: 'place' })
+        request.transaction?.objectStore(STORE).createIndex('fence', 'fence', { unique: true })
+      }
       return new IndexedDb(name, await resultOf(request))
     }),
   erase: async (name) => {
@@ -45,13 +50,7 @@ class IndexedDb implements Database {
   }
 
   add(identity: StoredIdentity): Promise<boolean> {
-    return this.#transact('readwrite', (store) => store.add({ place: IDENTITY, ...identity })).then(
-      () => true,
-      (problem: WaypostError) => {
-        if ((problem.cause as DOMException | null)?.name === 'ConstraintError') return false
-        throw problem
-      },
-    )
+    return isAccepted(this.#transact('readwrite', (store) => store.add({ place: IDENTITY, ...identity })))
   }
 
   async read(from: string, to: string, limit?: number): Promise<readonly Row[]> {
@@ -60,20 +59,40 @@ class IndexedDb implements Database {
     return rows.filter((row): row is Row => (row as Partial<Row>).bytes instanceof Uint8Array)
   }
 
-  async write(changes: ReadonlyMap<string, Uint8Array | undefined>): Promise<void> {
-    await this.#transact('readwrite', (store) => {
+  /**
+   * The fence is checked without reading it. Reading would keep the transaction open until this page has seen the result, and a page that
+   * freezes just then would block all other tabs. Instead, each token has a row of its own, and a unique index allows one row per fence.
+   * Writing our row again succeeds while it is that one row, and otherwise aborts the transaction.
+   */
+  write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
+    const writing = this.#transact('readwrite', (store) => {
       for (const [place, bytes] of changes) {
         if (bytes === undefined) store.delete(place)
         else store.put({ place, bytes })
       }
-      return undefined
+      return fence && store.put(rowOf(fence))
+    })
+    return isAccepted(writing)
+  }
+
+  async raise(fence: Fence): Promise<void> {
+    await this.#transact('readwrite', (store) => {
+      store.delete(IDBKeyRange.bound(`${FENCE}${fence.name} `, `${FENCE}${fence.name} ~`))
+      return store.put(rowOf(fence))
     })
   }
 
-  lock(name: string, signal: AbortSignal): Promise<() => void> {
+  lock(name: string, { signal, steal, onLost }: LockOptions & { signal: AbortSignal }): Promise<() => void> {
     return new Promise((resolve, reject) => {
-      const hold = () => new Promise<void>((release) => resolve(release))
-      navigator.locks.request(`${PREFIX}${this.#name} ${name}`, { signal }, hold).catch(reject)
+      let isGranted = false
+      const hold = () => {
+        isGranted = true
+        return new Promise<void>((release) => resolve(release))
+      }
+      // The request also rejects after it was granted: if the lock is stolen, and in WebKit if the page enters the back/forward cache.
+      navigator.locks
+        .request(`${PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
+        .catch((problem) => (isGranted ? onLost?.() : reject(problem)))
     })
   }
 
@@ -92,14 +111,29 @@ class IndexedDb implements Database {
       try {
         const request = act(transaction.objectStore(STORE))
         transaction.oncomplete = () => resolve(request?.result as Result)
-        // Without this, a page that ends before it hears of each request would have written nothing.
-        if (mode === 'readwrite') transaction.commit()
+        // Without this, a page that ends before it hears of each request would have written nothing, and one that freezes would block others.
+        transaction.commit()
       } catch (problem) {
         reject(problem) // A value was too large, for example.
         transaction.abort()
       }
     }
     return attempt(() => new Promise(transact))
+  }
+}
+
+function rowOf({ name, token }: Fence): object {
+  return { place: `${FENCE}${name} ${token}`, fence: name }
+}
+
+/** Resolves to false if the transaction was aborted because a key or an indexed value exists already. */
+async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
+  try {
+    await transaction
+    return true
+  } catch (problem) {
+    if (((problem as WaypostError).cause as DOMException | null)?.name === 'ConstraintError') return false
+    throw problem
   }
 }
 

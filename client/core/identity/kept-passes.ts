@@ -19,13 +19,14 @@ export class KeptPasses {
 
   /** `edge` names the edge and the network. Resolves to undefined if there is no pass that is still good. */
   async get(edge: string): Promise<HeldPass | undefined> {
+    // The storage is only a cache here: if it fails, the client asks the edge for a new pass.
     const bytes = await this.#storage.get(`pass ${edge}`).catch(() => undefined)
     const [until = '', pass = ''] = new TextDecoder().decode(bytes).split(' ')
     const untilMs = Math.min(Number(until), Date.now() + PASS_LIFETIME_MS)
     return Date.now() < untilMs ? { pass, untilMs } : undefined
   }
 
-  /** Does nothing if the device cannot store it. */
+  /** If the device cannot store it, the next page asks the edge for a new pass. */
   set(edge: string, held: HeldPass | undefined): void {
     const value = held && utf8(`${held.untilMs} ${held.pass}`)
     this.#storage.commit(new Map([[`pass ${edge}`, value]])).catch(() => {})

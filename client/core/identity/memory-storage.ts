@@ -9,7 +9,7 @@ export function memoryStorage(): Storage {
   const order = (one: string, other: string) =>
     compare(one, other) || Number(one > other) - Number(one < other)
   const locks = new Map<string, Promise<void>>()
-  return {
+  const storage: Storage = {
     get: async (key) => values.get(key)?.slice(),
     list: async (folder, { after, before, limit } = {}) =>
       [...values]
@@ -32,5 +32,8 @@ export function memoryStorage(): Storage {
       await earlier
       return resolve
     },
+    // No other tab shares this storage, so nobody can lose a lock.
+    fence: async () => storage.commit,
   }
+  return storage
 }

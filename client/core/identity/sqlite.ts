@@ -8,8 +8,8 @@ import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
-import { Reader } from '../../../protocol/core/wire/bytes.ts'
-import type { Database, Device, Row, StoredIdentity } from './encrypted-storage.ts'
+import { Reader, utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
 
 interface Sqlite {
   readonly DatabaseSync: new (path: string) => Connection
@@ -40,6 +40,7 @@ const SUFFIX = '.sqlite'
 const KEY_BYTES = 32
 /** Sorts after the places of all entries. */
 const IDENTITY = '~identity'
+const FENCE = '~fence '
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process asks again for a lock that another one has. */
@@ -132,17 +133,23 @@ class SqliteDatabase implements Database {
     return attempt(() => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[])
   }
 
-  write(changes: ReadonlyMap<string, Uint8Array | undefined>): Promise<void> {
+  async raise({ name, token }: Fence): Promise<void> {
+    await this.write(new Map([[FENCE + name, utf8(token)]]))
+  }
+
+  write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     return attempt(() => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
         const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')
         const remove = this.#connection.prepare('DELETE FROM rows WHERE place = ?')
-        for (const [place, bytes] of changes) {
+        const isValid = fence === undefined || this.#isCurrent(fence)
+        for (const [place, bytes] of isValid ? changes : []) {
           if (bytes === undefined) remove.run(place)
           else put.run(place, bytes)
         }
         this.#connection.exec('COMMIT')
+        return isValid
       } catch (problem) {
         this.#connection.exec('ROLLBACK')
         throw problem
@@ -150,8 +157,13 @@ class SqliteDatabase implements Database {
     })
   }
 
+  #isCurrent({ name, token }: Fence): boolean {
+    const sql = 'SELECT 1 FROM rows WHERE place = ? AND bytes = ?'
+    return this.#connection.prepare(sql).all(FENCE + name, utf8(token)).length > 0
+  }
+
   /** A lock is a transaction in a file of its own. It ends with the process. */
-  async lock(name: string, signal: AbortSignal): Promise<() => void> {
+  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     const connection = new this.#open(`${this.#path}-lock-${escapeName(name)}`)
     while (true) {
       try {

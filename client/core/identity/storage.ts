@@ -12,7 +12,22 @@ export interface Storage {
   /** Changes all of these entries or none, and deletes those without a value. They are on the disk when it resolves. */
   commit(changes: Changes): Promise<void>
   /** Resolves when no other tab or process has this lock. The lock is released with the tab, at the latest. */
-  lock(name: string): Promise<() => void>
+  lock(name: string, options?: LockOptions): Promise<() => void>
+  /**
+   * Resolves to a `commit` function that works until any tab or process calls `fence` with this name again. The database checks that in
+   * the transaction of each commit, so a tab that lost a lock without noticing cannot overwrite the data of its successor. A refused
+   * commit calls `onLost`, and then rejects with `storage-failed`.
+   */
+  fence(name: string, onLost: () => void): Promise<Storage['commit']>
+}
+
+export interface LockOptions {
+  /** Withdraws the request while it waits. */
+  readonly signal?: AbortSignal
+  /** Takes the lock away from the tab that has it. Only browsers can do that; elsewhere the call waits as usual. */
+  readonly steal?: boolean
+  /** Called if the lock is taken away: by `steal`, or by a browser that puts the page into its back/forward cache. */
+  readonly onLost?: () => void
 }
 
 /** The key is a path such as `outbox/carol/17`. On the disk, only numbers in it can be read. */
@@ -29,6 +44,8 @@ export interface EntryRange {
 
 /** Returns the part of a storage below a folder. Its keys do not contain the folder. */
 export function storageBelow(storage: Storage, folder: string): Storage {
+  const below = (commit: Storage['commit']) => (changes: Changes) =>
+    commit(new Map([...changes].map(([key, value]) => [folder + key, value])))
   return {
     get: (key) => storage.get(folder + key),
     list: async (below, { after, before, ...range } = {}) => {
@@ -39,7 +56,8 @@ export function storageBelow(storage: Storage, folder: string): Storage {
       })
       return entries.map(([key, value]) => [key.slice(folder.length), value])
     },
-    commit: (changes) => storage.commit(new Map([...changes].map(([key, value]) => [folder + key, value]))),
-    lock: (name) => storage.lock(folder + name),
+    commit: below((changes) => storage.commit(changes)),
+    lock: (name, options) => storage.lock(folder + name, options),
+    fence: async (name, onLost) => below(await storage.fence(folder + name, onLost)),
   }
 }

@@ -95,7 +95,9 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice): Kem {
 const PKCS8_X25519 = Uint8Array.of(0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x6e, 4, 0x22, 4, 0x20)
 
 async function curveKey(subtle: Subtle, secret: Uint8Array): Promise<{ key: object; publicKey: Uint8Array }> {
-  const key = await subtle.importKey('pkcs8', concat([PKCS8_X25519, secret]), 'X25519', true, ['deriveBits'])
+  // WebKitGTK refuses a key that begins with a zero byte (2026-12, https://webkit.org/b/307095). X25519 ignores the bit that is set here.
+  const nonZero = secret.with(0, (secret[0] as number) | 1)
+  const key = await subtle.importKey('pkcs8', concat([PKCS8_X25519, nonZero]), 'X25519', true, ['deriveBits'])
   const jwk = await subtle.exportKey('jwk', key)
   const publicKey = 'x' in jwk && jwk.x !== undefined ? fromBase64url(jwk.x) : undefined
   if (publicKey?.length !== CURVE_BYTES) throw new CryptoError('the platform gave no X25519 public key')

@@ -22,7 +22,7 @@ export const MAIL_DROPS = [
   'prekey-used', // its one-time prekey is used, erased or unknown
   'misaddressed', // its introduction is for another peer, or for other keys
   'self', // from our own identity
-  'hour', // written in the future, or too long ago
+  'hour', // written too long ago
   'not-a-key', // the sender's new key or a ciphertext is invalid
   'signature', // the signature of the sender is invalid
   'too-far', // too many messages before it are missing

@@ -194,9 +194,9 @@ export async function acceptSession(
 ): Promise<Begun | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
-  const writtenMs = initialMessage.hour * HOUR_MS
-  const isEarly = Math.max(writtenMs, initialMessage.life) > nowMs + MAIL_CLOCK_SKEW_MS
-  if (isEarly || writtenMs < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS) return 'hour'
+  // An introduction from the future is accepted. Its sender was told that the mailbox has it, and only a clock is wrong.
+  if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
+    return 'hour'
   const transcript = await transcriptOf(suite, to, from, initialMessage)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) return 'misaddressed'
   if (
@@ -213,7 +213,8 @@ export async function acceptSession(
   const session: Session = {
     id,
     begun: 'there',
-    peerLife: Math.max(1, initialMessage.life),
+    // Without the upper bound, a session from the far future would be preferred to all later ones.
+    peerLife: Math.max(1, Math.min(initialMessage.life, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,
     root,
     phase: { kind: 'listening', peerKey: initialMessage.ratchetKey.slice(), before: 0 },

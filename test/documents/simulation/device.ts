@@ -116,6 +116,7 @@ export class SimulatedDevice {
           })
         }),
       lock: async () => () => {},
+      fence: () => Promise.reject(new Error('documents use no fence')),
     }
   }
 }

@@ -107,9 +107,9 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('unknown sender: a message from the future or from long ago is refused', async () => {
+  it('unknown sender: a message from a wrong clock is read, and one from long ago is refused', async () => {
     for (const [atMs, reason] of [
-      [NOW + 2 * DAY, '(hour)'],
+      [NOW + 2 * DAY, 'hello'],
       [NOW + DAY - HOUR, 'hello'],
       [NOW - 2 * DAY, 'hello'],
     ] as const) {
@@ -123,12 +123,14 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope, NOW + 39 * DAY)).toBe('(hour)')
   })
 
-  it('unknown sender: a correspondence that begins in the future is refused', async () => {
+  it('unknown sender: a correspondence that begins in the future counts as at most a day ahead', async () => {
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
     const ahead = newCorrespondence(bob.id, NOW + 2 * DAY)
     const { envelope } = await seal(suite, alice, ahead, utf8('x'), { nowMs: NOW, bundle })
-    expect(await bob.reads(envelope)).toBe('(hour)')
+    expect(await bob.opens(envelope, NOW)).toMatchObject({
+      correspondence: { sessions: [{ peerLife: NOW + DAY }] },
+    })
   })
 
   it('unknown sender: cannot write in the name of the recipient', async () => {

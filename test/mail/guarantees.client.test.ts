@@ -1,0 +1,183 @@
+// The delivery guarantees of mail when something goes wrong: races between a link and the mailbox, wrong clocks, a tab that loses its
+// lock without noticing, and an edge that refuses prekeys.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { PeerLink } from '../../client/core/link/peer-link.ts'
+import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
+import { MAIL_LINK_STALL_MS } from '../../protocol/mail/device-limits.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { hasMailbox, type MailPeer, openMailPeer } from './clients.ts'
+import { anIdentity, edge, opens } from './hostile-setup.ts'
+
+const DAY_MS = 24 * 3_600_000
+
+afterEach(() => vi.restoreAllMocks())
+
+function shiftClock(byMs: number): () => void {
+  const real = Date.now
+  const spy = vi.spyOn(Date, 'now').mockImplementation(() => real() + byMs)
+  return () => spy.mockRestore()
+}
+
+describe('mail and links', () => {
+  let realEdge: LocalEdge
+  beforeAll(async () => {
+    realEdge = await LocalEdge.start()
+  }, 90_000)
+  afterAll(() => realEdge?.stop())
+
+  async function open(): Promise<MailPeer> {
+    const peer = await openMailPeer(realEdge.url, anIdentity())
+    await hasMailbox(peer)
+    return peer
+  }
+
+  async function meet(one: Pick<MailPeer, 'waypost'>, other: Pick<MailPeer, 'waypost'>) {
+    const name = newRoom()
+    const [room] = await Promise.all([one.waypost.join(name), other.waypost.join(name)])
+    await expect.poll(() => room.peers.length).toBe(1)
+  }
+
+  /** Links hold the application's messages until the returned function is called. */
+  function stallLinks(): () => void {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const { send } = PeerLink.prototype
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+      if (lane === 'control') await promise
+      return send.call(this, lane, ...rest)
+    })
+    onTestFinished(() => resolve())
+    return resolve
+  }
+
+  it('a message over a link does not overtake mail that the peer has not read yet', async () => {
+    const [alice, bob] = [await open(), await open()]
+    // Bob's mailbox is slow: its envelopes reach him only when the test says so.
+    const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
+    const { read } = EnvelopeReader.prototype
+    vi.spyOn(EnvelopeReader.prototype, 'read').mockImplementation(function (this: EnvelopeReader, envelopes) {
+      void arrived.then(() => read.call(this, envelopes))
+    })
+    expect((await alice.mail.send('first', { to: bob.id })).via).toBe('mailbox')
+    await meet(alice, bob)
+    const second = alice.mail.send('second', { to: bob.id })
+    // Another priority is not held back. Its round trip gives the second message time to overtake.
+    await alice.mail.send('low', { to: bob.id, priority: 'low' })
+    arrive()
+    await second
+    await expect.poll(bob.messages).toEqual(['low', 'first', 'second'])
+  })
+
+  it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', {
+    tags: ['slow'],
+  }, async () => {
+    const [alice, bob] = [await open(), await open()]
+    await meet(alice, bob)
+    const resume = stallLinks()
+    expect((await alice.mail.send('stalled', { to: bob.id })).via).toBe('mailbox')
+    resume()
+    await alice.mail.send('next', { to: bob.id })
+    await expect.poll(bob.messages).toEqual(['stalled', 'next'])
+  })
+
+  it('a stalled link to a peer without a mailbox still delivers the message', {
+    tags: ['slow'],
+  }, async () => {
+    const [alice, carol] = [await open(), await openClient(realEdge.url)]
+    carol.channel('mail').on('message', () => {})
+    await meet(alice, { waypost: carol })
+    const resume = stallLinks()
+    const sending = alice.mail.send('slowly', { to: carol.id })
+    await expect.poll(() => alice.status()?.outbox).toBe(1)
+    await expect.poll(() => alice.status()?.outbox, { timeout: MAIL_LINK_STALL_MS * 4 }).toBe(0)
+    resume()
+    expect((await sending).via).toBe('relay')
+  })
+})
+
+describe('status().unsent', () => {
+  it('counts mail in the outbox once: during send(), after its timeout, and after a restart', async () => {
+    const [identity, bob] = [anIdentity(), await opens()]
+    const alice = await openMailPeer(edge.url, identity)
+    await hasMailbox(alice)
+    edge.lies.put = () => 'never'
+    expect(await codeOf(alice.mail.send('one', { to: bob.id, timeoutMs: 1 }))).toBe('timeout')
+    const closed = codeOf(alice.mail.send('two', { to: bob.id }))
+    await expect.poll(() => [edge.puts, alice.status()?.outbox]).toEqual([1, 2])
+    expect(alice.waypost.status().unsent).toBe(2)
+    await alice.waypost.close()
+    expect(await closed).toBe('closed')
+    const again = await openMailPeer(edge.url, identity)
+    await expect.poll(() => again.waypost.status().unsent).toBe(2)
+    expect(alice.receipts).toEqual([])
+  })
+})
+
+describe('wrong clocks', () => {
+  it('a first message from a clock that is three days ahead is delivered', async () => {
+    const identity = anIdentity()
+    const [alice, bob] = [await opens(), await openMailPeer(edge.url, identity)]
+    await hasMailbox(bob)
+    await bob.waypost.close()
+    const correctClock = shiftClock(3 * DAY_MS)
+    await alice.mail.send('from the future', { to: bob.id })
+    correctClock()
+    await expect.poll((await openMailPeer(edge.url, identity)).messages).toEqual(['from the future'])
+  })
+
+  it.each([-3, 40])(
+    'a clock that is off by %i days makes send() fail with an error that names it',
+    async (days) => {
+      const [alice, bob] = [await opens(), await opens()]
+      shiftClock(days * DAY_MS)
+      await expect(alice.mail.send('hello', { to: bob.id })).rejects.toThrow(/this device's clock/)
+    },
+  )
+
+  it('setting the clock back does not delay the next attempt of the outbox', async () => {
+    const [alice, bob] = [await opens(), await opens()]
+    edge.lies.put = () => ({ status: 500 })
+    const sending = alice.mail.send('hello', { to: bob.id })
+    await expect.poll(() => edge.puts).toBe(2)
+    shiftClock(-3_600_000)
+    edge.lies = {}
+    expect((await sending).via).toBe('mailbox')
+  })
+})
+
+describe('a tab that was replaced as the leader without noticing', () => {
+  it('leaves an envelope that it cannot decrypt in the mailbox', async () => {
+    const bob = await opens()
+    const { ownerSocket } = bob.box
+    await hostOf(bob.waypost, 'mail').storage.fence('tab', () => {})
+    ownerSocket?.envelopes([{ id: new Uint8Array(16), priority: 'normal', envelope: new Uint8Array(4_096) }])
+    await expect.poll(() => ownerSocket?.closed).toBe(true)
+    expect(ownerSocket?.acked).toEqual([])
+  })
+
+  it('reads the stored keys again before it sends anything', async () => {
+    const [alice, bob] = [await opens(), await opens()]
+    await alice.mail.send('before', { to: bob.id })
+    const { ownerSocket } = alice.box
+    await hostOf(alice.waypost, 'mail').storage.fence('tab', () => {})
+    await alice.mail.send('after', { to: bob.id })
+    await expect.poll(() => ownerSocket?.closed).toBe(true)
+    await expect.poll(bob.messages).toEqual(['before', 'after'])
+    expect(reportOf(bob.waypost).drops).toEqual({})
+  })
+})
+
+it('a mailbox is not open until its prekeys are published, and the status says why', async () => {
+  edge.lies.publish = () => ({ status: 503, body: { error: { message: 'over quota' } } })
+  const bob = await openMailPeer(edge.url, anIdentity())
+  await expect
+    .poll(bob.status)
+    .toMatchObject({ state: 'connecting', error: expect.stringContaining('over quota') })
+  edge.lies = {}
+  await hasMailbox(bob)
+  expect(bob.status()?.error).toBeUndefined()
+  expect(edge.box(bob.id).head).toBeDefined()
+})
