@@ -41,7 +41,7 @@ it('advance(): an unread message expires when the clock moves past its lifetime'
   await expect.poll(() => reportOf(bob).mail?.state).toBe('open')
   await bob.close()
   await using alice = await connect(edge.url, { identity: 'alice', directory })
-  await alice.channel('mail').send('hello', { to: bob.id, timeoutMs: DAY_MS })
+  await alice.channel('mail').send('hello', { to: bob.id, ttlMs: DAY_MS })
   await expect.poll(waiting).toBe(1)
   await edge.advance(2 * DAY_MS)
   await expect.poll(waiting).toBe(0)
