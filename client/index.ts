@@ -23,6 +23,7 @@ export type {
   On,
   Peer,
   PeerId,
+  PeerState,
   Receipt,
   Room,
   RoomChannel,

@@ -1,11 +1,10 @@
 // Peers that the application blocked. An identity that is kept on this device remembers them.
 
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import type { RoomMembers } from './api/room.ts'
+import type { RoomView } from './api/room.ts'
 import type { Fields } from './api/types.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { Links } from './link/links.ts'
-import type { ActiveRoom } from './room/active-room.ts'
 
 /** Keys of the storage: this, and the id of a blocked peer. */
 const BLOCKED = 'blocked/'
@@ -13,8 +12,7 @@ const BLOCKED = 'blocked/'
 interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
-  readonly rooms: ReadonlyMap<string, ActiveRoom>
-  readonly views: ReadonlyMap<string, RoomMembers<Fields>>
+  readonly views: ReadonlyMap<string, RoomView<Fields>>
 }
 
 export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
@@ -29,15 +27,12 @@ export async function restoreBlocked(client: BlockingClient): Promise<void> {
 }
 
 /** Hides the tabs of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
-function setBlocked({ links, rooms, views }: BlockingClient, peer: string, isBlocked: boolean): void {
+function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: boolean): void {
   if (links.blocked.has(peer) === isBlocked) return
   if (isBlocked) links.blocked.add(peer)
   else links.blocked.delete(peer)
   for (const link of links.all.values()) if (link.id === peer) link.closeDirect()
-  for (const [name, view] of views) {
-    const tabs = (rooms.get(name)?.members ?? []).filter(({ id }) => id === peer)
-    for (const tab of tabs) isBlocked ? view.departed(tab) : view.unhidden(tab)
-  }
+  for (const view of views.values()) view.refilter()
 }
 
 /** Reads the storage, which all tabs share. Returns false if that fails. */

@@ -9,6 +9,7 @@ import { decodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { whenHandled } from '../core/api/channel-owner.ts'
 import { Channels } from '../core/api/channels.ts'
 import type { ChannelOptions, Contact, SendOptions, To, Via } from '../core/api/types.ts'
 import { checkOptions, refuseUnknown } from '../core/options.ts'
@@ -44,7 +45,7 @@ export class PrivateChannels {
     this.#user = user
     this.#channels = new Channels({
       room: '',
-      everyone: [],
+      audience: () => [],
       send: (bytes, options, id) => this.#send(bytes, options, id),
       tabOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},
@@ -83,13 +84,15 @@ export class PrivateChannels {
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
     try {
       const values = decodeCbor(data).slice(1)
-      return this.#channels.receive({
+      const message = {
         tab: recipientOf(from, true),
         from: { id: from.id },
+        room: '',
         values,
         via,
         size: data.length,
-      })
+      }
+      return whenHandled((handling) => this.#channels.receive({ ...message, position: undefined, handling }))
     } catch (error) {
       if (!(error instanceof WireError)) throw error
       return void this.#context.host.dropped('malformed')

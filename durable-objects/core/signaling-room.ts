@@ -17,6 +17,7 @@ import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { encode, tryDecode } from '../../protocol/core/wire/codec.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { CLOSE_RECONNECTING } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { Admissions } from './admissions.ts'
 import { Alarm } from './alarm.ts'
@@ -202,8 +203,8 @@ export class SignalingRoom extends EdgeObject<Settings> {
 
   override webSocketClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void {
     const connection = this.#connections.of(socket)
-    if (connection !== undefined)
-      this.#receive({ kind: 'disconnect', member: connection.member, clean: wasClean })
+    const clean = wasClean && code !== CLOSE_RECONNECTING
+    if (connection !== undefined) this.#receive({ kind: 'disconnect', member: connection.member, clean })
     answerClose(socket, code, reason)
   }
 

@@ -3,5 +3,5 @@
 /** How long a call waits when the application gives no `timeoutMs`. After that it rejects with `timeout`, and its outcome is unknown. */
 export const DEFAULT_TIMEOUT_MS = 30_000
 
-/** How long an unreachable peer stays in a room, marked as reconnecting. It covers two reconnection attempts at the longest backoff. */
+/** How long an unreachable peer stays in a room, marked as reconnecting. */
 export const RECONNECT_GRACE_MS = 30_000

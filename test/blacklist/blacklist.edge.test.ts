@@ -83,7 +83,7 @@ describe('a peer that an administrator lists', () => {
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
       expect(await refusedFor(mallory)).toMatchObject({ code: 'blacklisted', closed: BLACKLISTED })
       clock.mockRestore()
-      expect((await alice.next('left')).reason).toBe('expelled')
+      expect((await alice.next('left')).reason).toBe('revoked')
       const again = await MailSocket.owner(owner)
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))

@@ -85,6 +85,8 @@ export class Client {
       metadata: new Uint8Array(),
       random: () => random.unit(),
       firstJoinWithinMs: Number.POSITIVE_INFINITY,
+      // These simulations check what the edge reports. The grace period on top of it is simulated with whole clients, in ./clients.
+      dropsLostMembers: true,
     })
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
   }
@@ -114,7 +116,7 @@ export class Client {
   }
 
   broadcasts(payload: Uint8Array): void {
-    this.#give({ kind: 'broadcast', payload })
+    this.#give({ kind: 'broadcast', token: 0, payload })
   }
 
   /** Returns false if the recipient is not in the room. */

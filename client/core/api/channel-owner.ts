@@ -1,27 +1,110 @@
-// The parts of a room, or of the client, that channels use.
+// The parts of a room, or of the client, that channels use, and the messages that pass between them.
 
 import type { DropReason } from '../../../protocol/core/drops.ts'
+import { isPosition, type Position } from '../../../protocol/core/room-delivery/messages.ts'
+import { WireError } from '../../../protocol/core/wire/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'
-import type { MessageInfo, SendOptions, To, Via } from './types.ts'
+import type { SendOptions, To, Via } from './types.ts'
+
+export interface OwnerSendOptions extends SendOptions {
+  readonly to?: To
+  /** The message need not wait for earlier room-wide ones. */
+  readonly isUnordered?: boolean
+}
 
 export interface ChannelOwner {
   /** Each message begins with it: the room's name, or '' for the client. */
   readonly room: string
   /** Sends to one peer. Without `to`, sends to everyone in the room. Resolves with the way that the message took. */
-  send(bytes: Uint8Array, options: SendOptions & { readonly to?: To }, id?: Uint8Array): Promise<Via>
+  send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array): Promise<Via>
   /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
   tabOf(to: To): Tab
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
-  readonly everyone: readonly Tab[]
+  /** Returns the tabs that get a file for everyone. Throws if we cannot know who they are. */
+  audience(): readonly Tab[]
+  /** The message was rejected, because too many already wait for a listener. */
+  overflowed?(message: ReceivedMessage): void
   openStream(tab: Tab): Promise<PeerStream>
   dropped(reason: DropReason): void
 }
 
-export interface ChannelMessage<From> extends Omit<MessageInfo<From>, 'id'> {
+/** Reports the fate of a received message to whatever brought it. Only the first verdict counts. */
+export interface Handling {
+  /** The application will get the message, so the sender may be told. */
+  accept(): void
+  /** The application will not get the message, so the sender's call fails. */
+  refuse(reason: Rejection): void
+  /** The application has handled the message, so the sender may send more. This implies `accept`. */
+  finish(): void
+}
+
+/** For datagrams and frames, whose senders wait for no answer. */
+export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
+
+/** For mail and private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
+export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
+  return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
+}
+
+export interface ReceivedMessage {
   readonly tab: Tab
+  readonly room: string
   /** The values after the room's name: see `Channels`. */
   readonly values: readonly unknown[]
+  /** Set for the reliable messages of a room. */
+  readonly position: Position | undefined
+  readonly via: Via
   readonly size: number
+  readonly handling: Handling
+}
+
+export interface ChannelMessage<From> extends ReceivedMessage {
+  readonly from: From
+}
+
+/** Returns undefined if the bytes are no message. */
+export function decodeMessage(
+  tab: Tab,
+  bytes: Uint8Array,
+  via: Via,
+  handling: Handling,
+): ReceivedMessage | undefined {
+  const all = tryDecodeCbor(bytes)
+  const position = isPosition(all[0]) ? all[0] : undefined
+  const [room, ...values] = position === undefined ? all : all.slice(1)
+  return typeof room === 'string'
+    ? { tab, room, values, position, via, size: bytes.length, handling }
+    : undefined
+}
+
+/** Returns no values if the bytes are malformed. */
+export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
+  try {
+    return decodeCbor(bytes)
+  } catch (error) {
+    if (error instanceof WireError) return []
+    throw error
+  }
+}
+
+const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {
+  'not-in-room': 'not-a-member',
+  'not-allowed': 'not-allowed',
+  invalid: 'malformed',
+  overloaded: 'too-much-held',
+  unwanted: 'stranger',
+}
+
+/** Counts the message as dropped, and makes its sender fail. */
+export function reject(
+  owner: Pick<ChannelOwner, 'dropped'>,
+  { handling }: Pick<ReceivedMessage, 'handling'>,
+  reason: Rejection,
+): void {
+  owner.dropped(DROP_REASONS[reason])
+  handling.refuse(reason)
 }

@@ -4,13 +4,16 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import { Queue } from '../../../protocol/core/queue.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room-delivery/messages.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import { checkChoice, checkDuration, checkOptions } from '../options.ts'
 import type { Tab } from '../types.ts'
-import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
-import { isThenable, Listeners } from './listeners.ts'
-import type { Requests } from './requests.ts'
+import { type ChannelMessage, type ChannelOwner, reject } from './channel-owner.ts'
+import { isThenable, Listeners, report } from './listeners.ts'
+import { Requests } from './requests.ts'
 import type { IncomingStream } from './transfers.ts'
 import type {
   ByteStream,
@@ -33,18 +36,22 @@ const NAME_LENGTH_MAX = 128
 const RESERVED = 'waypost/'
 /** Random, so that a sender's tabs need not agree. */
 const MESSAGE_ID_BYTES = 16
-/** Messages of a channel that wait for its first listener. Above this, the oldest is dropped. */
-const WAITING_MESSAGES_MAX = 100
-/** Bytes of all messages that wait for a first listener. Above this, new messages are dropped. */
-const WAITING_BYTES_MAX = 16 * 2 ** 20
+/** Bytes of all messages that wait for a first listener. Above this, new messages are rejected. */
+const WAITING_BYTES_MAX = 32 * 2 ** 20
+/** Each waiting message counts this much more than its size, for the memory of its record. */
+const WAITING_OVERHEAD_BYTES = 512
 
 /** Streams and files of a channel that wait for its first listener. Above this, new ones are refused. */
 const WAITING_STREAMS_MAX = 16
-/** Channels of one room. Peers may write to any name, so above this, messages for further names are dropped. */
+/** Channels of one room. Peers may write to any name, so above this, messages for further names are rejected. */
 const CHANNELS_MAX = 1_000
 /** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
 const TTL_MAX_MS = 30 * 24 * 3_600_000
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
+
+export function isReservedChannel(name: string): boolean {
+  return name.startsWith(RESERVED)
+}
 
 /**
  * Messages have these values after the room's name:
@@ -56,8 +63,7 @@ const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 export class Channels<From> {
   readonly #owner: ChannelOwner
   readonly #channels = new Map<string, NamedChannel<From>>()
-  /** Loads with the first request, ours or a peer's. */
-  #requests: Promise<Requests> | undefined
+  readonly #requests: Requests
   /** By message id, the channel that sent it. */
   readonly #mailed = new Map<string, string>()
   /** Begins at random, so that a late reply to an earlier page answers nothing. */
@@ -68,6 +74,7 @@ export class Channels<From> {
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
+    this.#requests = new Requests(owner)
   }
 
   open<Message, Reply>(
@@ -78,7 +85,7 @@ export class Channels<From> {
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
     if (name === '' || name.length > NAME_LENGTH_MAX)
       throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
-    if (name.startsWith(RESERVED))
+    if (isReservedChannel(name))
       throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
     const channel = this.#channel(name)
     channel.schema = options.schema ?? channel.schema
@@ -90,20 +97,21 @@ export class Channels<From> {
     return this.#channel(RESERVED + name).api
   }
 
-  /**
-   * Returns a promise while the message waits for a listener, or a listener works on it. The mailbox keeps a mailed message until this
-   * promise settles.
-   */
-  receive(message: ChannelMessage<From>): Promise<unknown> | undefined {
+  receive(message: ChannelMessage<From>): void {
     const [channel, id] = message.values
-    if (typeof channel === 'number')
-      return void this.#openRequests().then((requests) => requests.settle(message))
+    if (typeof channel === 'number') return this.#requests.settle(message)
     const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
-      return void this.#owner.dropped('malformed')
-    if (this.#channels.size >= CHANNELS_MAX && !this.#channels.has(channel))
-      return void this.#owner.dropped('too-much-held')
-    return this.#channel(channel).receive(message)
+      return this.#reject(message, 'invalid')
+    if (this.#channels.has(channel)) return this.#channel(channel).receive(message)
+    if (isReservedChannel(channel)) return this.#reject(message, 'invalid')
+    if (this.#channels.size >= CHANNELS_MAX) return this.#reject(message, 'overloaded')
+    this.#channel(channel).receive(message)
+  }
+
+  #reject(message: ChannelMessage<From>, reason: Rejection): void {
+    reject(this.#owner, message, reason)
+    if (reason === 'overloaded') this.#owner.overflowed?.(message)
   }
 
   receiveStream(incoming: IncomingStream, from: From): void {
@@ -122,16 +130,11 @@ export class Channels<From> {
 
   /** Rejects requests that the tab has not answered. */
   tabLeft(tab: Tab): void {
-    void this.#requests?.then((requests) => requests.tabLeft(tab))
+    this.#requests.tabLeft(tab)
   }
 
   close(error: WaypostError): void {
-    void this.#requests?.then((requests) => requests.close(error))
-  }
-
-  #openRequests(): Promise<Requests> {
-    this.#requests ??= import('./requests.ts').then(({ Requests }) => new Requests(this.#owner))
-    return this.#requests
+    this.#requests.close(error)
   }
 
   #channel(name: string): NamedChannel<From> {
@@ -140,7 +143,7 @@ export class Channels<From> {
     const channel = new NamedChannel<From>({
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
-      reply: async (message, results) => (await this.#openRequests()).reply(message, results),
+      reply: (message, results) => this.#requests.reply(message, results),
       open: async (options = {} as never) => {
         checkOptions('open', options, TRANSFER_OPTIONS)
         return (await import('./transfers.ts')).openStream(this.#owner, name, options)
@@ -150,7 +153,7 @@ export class Channels<From> {
         return (await import('./transfers.ts')).sendFile(this.#owner, name, file, options)
       },
       hold: (bytes) => this.#hold(bytes),
-      dropped: () => this.#owner.dropped('malformed'),
+      reject: (message, reason) => this.#reject(message, reason),
     })
     this.#channels.set(name, channel)
     return channel
@@ -172,10 +175,8 @@ export class Channels<From> {
     this.#owner.checkRight(options.to)
     const id = newMessageId(!(options.to as Partial<Tab> | undefined)?.connectionId)
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
-    const most = options.reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX
-    if (bytes.length > most)
-      throw new WaypostError('too-large', `send: the message has ${bytes.length} bytes; ${most} are allowed`)
-    const counted = Number(options.reliable !== false && !channel.startsWith(RESERVED))
+    checkSize('send', bytes, options)
+    const counted = Number(options.reliable !== false && !isReservedChannel(channel))
     this.unsent += counted
     const via = await this.#owner.send(bytes, options, id).finally(() => {
       this.unsent -= counted
@@ -191,31 +192,34 @@ export class Channels<From> {
     options: SendOptions & { readonly to: To } = {} as never,
   ): Promise<unknown> {
     checkSendOptions('request', options)
-    if (!channel.startsWith(RESERVED)) this.#owner.checkRight(options.to)
+    if (!isReservedChannel(channel)) this.#owner.checkRight(options.to)
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
     const tab = this.#owner.tabOf(options.to)
     const number = ++this.#lastRequest
     const bytes = encodeCbor([this.#owner.room, channel, newMessageId(false), message, number], 'message')
-    // At once, so that it arrives before messages that are sent after it.
-    const sending = this.#owner.send(bytes, { ...options, to: tab })
-    sending.catch(() => {}) // `answer` reports it.
-    return (await this.#openRequests()).answer({ tab, number, sending }, options)
+    checkSize('request', bytes, options)
+    const sending = this.#owner.send(bytes, { ...options, to: tab, isUnordered: isReservedChannel(channel) })
+    return this.#requests.answer({ tab, number, sending }, options)
   }
 }
 
 interface ChannelPort<From> {
   send(message: unknown, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   request(message: unknown, options: SendOptions & { readonly to: To }): Promise<unknown>
-  reply(message: ChannelMessage<From>, results: readonly unknown[]): Promise<void>
+  reply(message: ChannelMessage<From>, results: readonly unknown[]): void
   open(options: Limits & { readonly to: To }): Promise<ByteStream>
   sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
   hold(bytes: number): boolean
-  dropped(): void
+  reject(message: ChannelMessage<From>, reason: Rejection): void
 }
 
 interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
-  readonly handled: (result: unknown) => void
+  readonly value: unknown
+  /** The schema that the value has passed. */
+  readonly schema: Schema<unknown> | undefined
+  /** What it counts against `WAITING_BYTES_MAX`. */
+  readonly cost: number
 }
 
 class NamedChannel<From> {
@@ -229,7 +233,9 @@ class NamedChannel<From> {
     'receipt',
   ])
   readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
-  #waiting: WaitingMessage<From>[] = []
+  readonly #waiting = new Queue<WaitingMessage<From>>()
+  /** Messages behind one that an asynchronous schema is still checking. Undefined while there is no such check. */
+  #unchecked: Queue<ChannelMessage<From>> | undefined
 
   constructor(port: ChannelPort<From>) {
     this.#port = port
@@ -247,15 +253,34 @@ class NamedChannel<From> {
     }
   }
 
-  receive(message: ChannelMessage<From>): Promise<unknown> | undefined {
-    if (this.#waiting.length === 0 && this.listeners.has('message')) return this.#check(message)
-    // Mail has limits of its own, and keeps the message until it is handled.
+  receive(message: ChannelMessage<From>): void {
+    if (this.#unchecked !== undefined) return this.#unchecked.push(message)
+    const { schema } = this
+    const checked = validate(schema, message.values[2])
+    if (!(checked instanceof Promise)) return this.#checked(message, schema, checked)
+    const behind = new Queue<ChannelMessage<From>>()
+    this.#unchecked = behind
+    void checked.then((result) => {
+      this.#checked(message, schema, result)
+      this.#unchecked = undefined
+      for (const next of behind) this.receive(next)
+    })
+  }
+
+  #checked(
+    message: ChannelMessage<From>,
+    schema: Schema<unknown> | undefined,
+    { value, issues }: Validation,
+  ): void {
+    if (issues !== undefined) return this.#port.reject(message, 'invalid')
+    if (this.#waiting.length === 0 && this.listeners.has('message')) return this.#deliver(message, value)
+    // Mail has limits of its own, and its mailbox keeps it until a listener has handled it.
     const isMail = message.via === 'mailbox'
-    if (!isMail && !this.#port.hold(message.size)) return void this.#port.dropped()
-    const handled = new Promise((resolve) => this.#waiting.push({ message, handled: resolve }))
-    const oldest = this.#waiting.findIndex(({ message }) => message.via !== 'mailbox')
-    if (oldest >= 0 && this.#waiting.length > WAITING_MESSAGES_MAX) this.#takeWaiting(oldest)
-    return isMail ? handled : undefined
+    const cost = isMail ? 0 : message.size + WAITING_OVERHEAD_BYTES
+    if (!this.#port.hold(cost)) return this.#port.reject(message, 'overloaded')
+    // Otherwise, a channel without a listener would fill the link's window and block all others.
+    if (!isMail) message.handling.finish()
+    this.#waiting.push({ message, value, schema, cost })
   }
 
   /** Streams that wait for a listener hold little memory, because their senders wait as well. */
@@ -282,38 +307,55 @@ class NamedChannel<From> {
 
   #deliverWaiting(): void {
     this.#deliverStreams()
-    while (this.#waiting.length > 0 && this.listeners.has('message')) {
-      const { message, handled } = this.#takeWaiting()
-      handled(this.#check(message))
+    if (!this.listeners.has('message')) return
+    const waiting = [...this.#waiting]
+    this.#waiting.clear()
+    for (const { message, value, schema, cost } of waiting) {
+      this.#port.hold(-cost)
+      // The application may have opened the channel with its schema only after the message came.
+      if (schema === this.schema) this.#checked(message, schema, { value })
+      else this.receive(message)
     }
   }
 
-  #takeWaiting(at = 0): WaitingMessage<From> {
-    const [waiting] = this.#waiting.splice(at, 1) as [WaitingMessage<From>]
-    if (waiting.message.via !== 'mailbox') this.#port.hold(-waiting.message.size)
-    return waiting
-  }
-
-  #check(message: ChannelMessage<From>): Promise<unknown> | undefined {
-    const value = message.values[2]
-    const checked = this.schema?.['~standard'].validate(value) ?? { value }
-    if (isThenable(checked)) return Promise.resolve(checked).then((result) => this.#deliver(message, result))
-    return this.#deliver(message, checked)
-  }
-
-  #deliver(message: ChannelMessage<From>, checked: unknown): Promise<unknown> | undefined {
-    const { value, issues } = checked as { readonly value?: unknown; readonly issues?: unknown }
-    if (issues !== undefined) return void this.#port.dropped()
-    const { from, via, values } = message
+  #deliver(message: ChannelMessage<From>, value: unknown): void {
+    const { from, via, values, handling } = message
+    handling.accept()
     const results = this.listeners.emit('message', value, {
       from,
       via,
       id: toBase64url(values[1] as Uint8Array),
     })
-    const isSlow = results.some(isThenable)
-    if (values.length < 4) return isSlow ? Promise.all(results) : undefined
-    return Promise.all(results).then((results) => this.#port.reply(message, results))
+    const isRequest = values.length >= 4
+    if (!isRequest && !results.some(isThenable)) return handling.finish()
+    void Promise.all(results).then((results) => {
+      handling.finish()
+      if (isRequest) this.#port.reply(message, results)
+    })
   }
+}
+
+interface Validation {
+  readonly value?: unknown
+  readonly issues?: unknown
+}
+
+/** A schema that throws is a bug in the application. It is reported, and the message counts as invalid. */
+function validate(schema: Schema<unknown> | undefined, value: unknown): Validation | Promise<Validation> {
+  if (schema === undefined) return { value }
+  const failed = (error: unknown) => ({ issues: report(error) })
+  try {
+    const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
+    return isThenable(result) ? Promise.resolve(result as PromiseLike<Validation>).catch(failed) : result
+  } catch (error) {
+    return failed(error)
+  }
+}
+
+function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
+  const max = reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
+  if (length > max)
+    throw new WaypostError('too-large', `${what}: the message has ${length} bytes; ${max} are allowed`)
 }
 
 /** The lowest bit of the first byte tells the receiving tab whether to pass the message on to its other tabs. */

@@ -59,17 +59,11 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
 }
 
 /** Reports a failure of the application as the platform reports an uncaught error. */
-function report(error: unknown): typeof FAILED {
+export function report(error: unknown): typeof FAILED {
   if (typeof reportError === 'function') reportError(error)
   else
     queueMicrotask(() => {
       throw error
     })
   return FAILED
-}
-
-/** Calls `done` at once, or when the listeners have handled the message. */
-export function whenHandled(handled: Promise<unknown> | undefined, done: () => void): void {
-  if (handled === undefined) done()
-  else void handled.then(done)
 }

@@ -1,12 +1,15 @@
-// Requests of one room, or of the client: waits for replies, and sends those of our listeners. Loaded with the first request.
+// Requests of one room, or of the client: waits for replies, and sends those of our listeners.
 
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { lateError } from '../../../protocol/core/late-errors.ts'
-import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room-delivery/messages.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
 import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { nowMs, setAlarm } from '../machine-runner.ts'
 import type { Tab } from '../types.ts'
-import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
-import { FAILED } from './listeners.ts'
+import type { ChannelOwner, ReceivedMessage } from './channel-owner.ts'
+import { FAILED, report } from './listeners.ts'
 import type { Limits } from './types.ts'
 
 interface SentRequest {
@@ -22,8 +25,6 @@ interface Waiting {
   readonly reject: (error: unknown) => void
 }
 
-type Message = Pick<ChannelMessage<unknown>, 'tab' | 'values'>
-
 export class Requests {
   readonly #owner: ChannelOwner
   readonly #waiting = new Map<number, Waiting>()
@@ -35,26 +36,26 @@ export class Requests {
   /** Resolves to the reply. */
   async answer(
     { tab, number, sending }: SentRequest,
-    { timeoutMs = LINK_TTL_MS, signal }: Limits,
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: Limits,
   ): Promise<unknown> {
-    const timeout = AbortSignal.timeout(timeoutMs)
-    const end = signal === undefined ? timeout : AbortSignal.any([timeout, signal])
-    let stop = () => {}
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+    const timeout = () => reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`))
+    const abort = () => reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
+    const alarm = setAlarm(nowMs() + timeoutMs, timeout)
+    signal?.addEventListener('abort', abort)
+    this.#waiting.set(number, { tab, resolve, reject })
+    sending.catch(reject)
     try {
-      return await new Promise((resolve, reject) => {
-        this.#waiting.set(number, { tab, resolve, reject })
-        stop = () => reject(errorOf(timeout, timeoutMs, signal))
-        if (end.aborted) return stop()
-        end.addEventListener('abort', stop)
-        sending.catch(reject)
-      })
+      return await promise
     } finally {
-      end.removeEventListener('abort', stop)
+      alarm.cancel()
+      signal?.removeEventListener('abort', abort)
       this.#waiting.delete(number)
     }
   }
 
-  settle({ tab, values }: Message): void {
+  settle({ tab, values, handling }: ReceivedMessage): void {
+    handling.finish()
     const request = this.#waiting.get(values[0] as number)
     if (request?.tab.connectionId !== tab.connectionId) return this.#owner.dropped('stale')
     if (values.length > 1) request.resolve(values[1])
@@ -62,17 +63,26 @@ export class Requests {
   }
 
   /** The reply is the first result that is not undefined. */
-  reply({ tab, values }: Message, results: readonly unknown[]): void {
-    const { room } = this.#owner
+  reply({ tab, values, position }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
-    const send = (items: readonly unknown[]) =>
-      this.#owner.send(encodeCbor([room, values[3], ...items], 'reply'), { to: tab }).catch(() => {})
+    // We cannot know how long the caller waits, so the reply waits for as long as any message can.
+    const options = { to: tab, timeoutMs: LINK_TTL_MS, isUnordered: position === undefined }
+    const send = (items: readonly unknown[]) => {
+      const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
+      if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
+        throw new WaypostError(
+          'too-large',
+          `the reply has ${bytes.length} bytes, which is more than a message can hold`,
+        )
+      // If the caller is gone, its request has failed there.
+      this.#owner.send(bytes, options).catch(() => this.#owner.dropped('no-such-member'))
+    }
     try {
-      void send(hasFailed ? [] : [reply])
+      send(hasFailed ? [] : [reply])
     } catch (error) {
-      void send([])
-      throw error
+      send([]) // The listener returned something that cannot be sent, so the request fails.
+      report(error)
     }
   }
 
@@ -85,9 +95,4 @@ export class Requests {
   close(error: WaypostError): void {
     for (const { reject } of this.#waiting.values()) reject(error)
   }
-}
-
-function errorOf(timeout: AbortSignal, timeoutMs: number, signal: AbortSignal | undefined): WaypostError {
-  if (timeout.aborted) return new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`)
-  return new WaypostError('aborted', 'request: aborted', { cause: signal?.reason })
 }

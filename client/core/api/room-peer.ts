@@ -2,18 +2,7 @@
 
 import type { Links } from '../link/links.ts'
 import type { Tab } from '../types.ts'
-import type { Contact, Peer, Via } from './types.ts'
-
-export interface PeerMember<Presence extends object> {
-  readonly tab: Tab
-  peer: Peer<Presence>
-  /** The version of its presence, or -1 until the first one arrives. */
-  version: number
-  /** False until `join` is emitted. */
-  isShown: boolean
-  heardAtMs: number
-  timer?: ReturnType<typeof setTimeout>
-}
+import type { Contact, Peer, PeerState, Via } from './types.ts'
 
 /** Made anew with each change, so that React sees the change. The way to the peer is always as of now. */
 export class RoomPeer<Presence extends object> implements Peer<Presence> {
@@ -21,18 +10,29 @@ export class RoomPeer<Presence extends object> implements Peer<Presence> {
   declare readonly userId?: Contact['userId']
   declare readonly claims?: Contact['claims']
   readonly connectionId: string
+  readonly state: PeerState
   readonly presence: Partial<Presence>
   readonly #links: Links
+  readonly #access: Tab['access']
 
-  constructor(tab: Tab, presence: Partial<Presence>, links: Links) {
+  constructor(tab: Tab, state: PeerState, presence: Partial<Presence>, links: Links) {
     Object.assign(this, contactOf(tab))
     this.connectionId = tab.connectionId
+    this.state = state
     this.presence = presence
     this.#links = links
+    this.#access = tab.access
+  }
+
+  /** True if the tab's user or rights have changed since the peer was made. */
+  isOutdated({ access }: Tab): boolean {
+    return this.#access?.user !== access?.user || this.#access?.denied !== access?.denied
   }
 
   get via(): Via | undefined {
-    return this.#links.all.get(this.connectionId)?.via
+    const link = this.#links.all.get(this.connectionId)
+    // Without a relay, a link keeps trying a direct path that has fallen silent.
+    return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
   get roundTripMs(): number | undefined {

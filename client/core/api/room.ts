@@ -1,106 +1,128 @@
-// A room as applications see it: its members, their presence, and the channels between them.
+// The `Room` that applications get. It decides nothing about members by itself: it is a view of the membership machine
+// (protocol/core/membership/machine.ts), and leaves the order and repair of messages to ../room/room-delivery.ts.
+//
+// A received message passes three stations: `#admit` waits until its sender is a member, the inbox waits until it is the next in order, and
+// `#deliver` hands it to its channel.
 
-import { BROADCAST_BYTES_MAX } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
-import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import { lacks } from '../../../protocol/core/room-client/roster.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ClientParts } from '../client-parts.ts'
+import {
+  type MembershipEffect,
+  type MembershipInput,
+  MembershipMachine,
+  type Reach,
+} from '../../../protocol/core/membership/machine.ts'
+import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room-client/roster.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
+import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
-import type { Links } from '../link/links.ts'
-import { nowMs, oncePerMicrotask } from '../machine-runner.ts'
+import { loadPersistently } from '../lazy-code.ts'
+import { MachineRunner, nowMs, oncePerMicrotask } from '../machine-runner.ts'
 import { checkOptions } from '../options.ts'
 import type { ActiveRoom, RoomObserver } from '../room/active-room.ts'
+import { type DeliveryClient, RoomDelivery } from '../room/room-delivery.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'
-import type { ChannelMessage, ChannelOwner } from './channel-owner.ts'
-import { Channels } from './channels.ts'
+import { type ChannelOwner, type OwnerSendOptions, type ReceivedMessage, reject } from './channel-owner.ts'
+import { Channels, isReservedChannel } from './channels.ts'
 import { Listeners } from './listeners.ts'
-import { OwnPresence } from './presence.ts'
-import { type PeerMember, RoomPeer } from './room-peer.ts'
+import { mergePresence } from './presence.ts'
+import { RoomPeer } from './room-peer.ts'
 import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
-import type { Peer, Room, RoomEvents, RoomState, SendOptions, To, Via } from './types.ts'
+import type { Peer, Room, RoomEvents, RoomState, To, Via } from './types.ts'
 
-/** A newcomer is shown when its presence has come, or after this time: a slow handshake takes as long. */
-const PRESENCE_WAIT_MS = 3_000
-/** Messages of tabs that the room has not shown yet. Above this, the oldest is dropped. */
-const EARLY_MESSAGES_MAX = 100
-
-export interface RoomClient {
-  readonly parts: Pick<ClientParts, 'identity' | 'suite'>
-  readonly links: Links
+export interface RoomClient extends DeliveryClient {
   readonly features: ClientFeatures | undefined
+  /** The last version that a presence of this client had. It also grows across joins, because members may remember an earlier one. */
+  presenceVersion: number
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(tab: Tab): Promise<PeerStream>
-  dropped(reason: DropReason): void
 }
 
-type Message = Omit<ChannelMessage<unknown>, 'from'>
+interface Member<Presence extends object> {
+  readonly tab: KnownMember
+  peer: RoomPeer<Presence>
+  heardAtMs: number
+}
 
-export class RoomMembers<Presence extends object> implements ChannelOwner, RoomObserver {
+/** A message, stream or call that needs its sender to be a member. */
+interface Arrival {
+  readonly from: Tab
+  readonly bytes: number
+  /** True if the application must see the sender's `join` first. */
+  readonly followsJoin: boolean
+  proceed(): void
+  refuse(reason: Rejection): void
+}
+
+export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
   /** The object that the application gets. */
   readonly api: Room<Presence>
   readonly room: string
+  readonly delivery: RoomDelivery
   readonly #active: ActiveRoom
   readonly #client: RoomClient
-  readonly #members = new Map<string, PeerMember<Presence>>()
-  /** Tabs whose last messages may still be on their way. */
-  readonly #left = new Map<string, PeerMember<Presence>>()
+  readonly #machine = new MembershipMachine<Arrival>()
+  readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
+    this.#machine,
+    (effect) => this.#perform(effect),
+  )
+  readonly #endTurn = oncePerMicrotask(() => this.#runner.give({ kind: 'endOfTurn' }))
+  /** Everyone whom the machine knows, in any state. */
+  readonly #members = new Map<string, Member<Presence>>()
+  /** The members that the application has been told about. */
+  readonly #listed = new Set<Member<Presence>>()
+  #peers: readonly Peer<Presence>[] | undefined
   readonly #listeners = new Listeners<RoomEvents<Presence>>('room', [
     'join',
     'leave',
     'update',
+    'missed',
     'media',
     'state',
   ])
   readonly #channels = new Channels<Peer<Presence>>(this)
-  readonly #presence: OwnPresence<Presence>
-  readonly #ungreeted: Tab[] = []
-  /** After this turn, when the whole roster is read: it says how large the room is, and who has its key. */
-  readonly #greet = oncePerMicrotask(() => {
-    const tabs = this.#ungreeted.splice(0)
-    if (!this.#isLarge) this.#sendPresence(this.#presence.bytes, true, tabs)
-    else if (!this.#isPublished) void this.#publish()
-  })
-  #isPublished = false
-  /** Undefined until the room was large for the first time. */
-  #roster: Promise<RosterPresence> | undefined
-  #early: { readonly message: Message; readonly untilMs: number }[] = []
-  #peers: readonly Peer<Presence>[] | undefined
-  readonly #sending = new Set<Promise<unknown>>()
+  #presence: Partial<Presence> = {}
+  #version = 0
+  /** Undefined until the room has been large. */
+  #roster: Promise<RosterPresence | undefined> | undefined
+  #isExcluded: (tab: Tab) => boolean = () => false
   #state: RoomState | 'joining' = 'joining'
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
     this.room = active.name
     this.#active = active
     this.#client = client
-    this.#presence = new OwnPresence(this.room, (bytes, isReliable) => this.#sendPresence(bytes, isReliable))
-    this.#presence.update(presence)
+    this.delivery = new RoomDelivery(active.connection, client, {
+      receive: (message) => this.receive(message),
+      deliver: (message) => this.#deliver(message),
+      missed: (member) => this.#missed(member),
+    })
+    this.#setPresence(presence)
     this.api = this.#makeApi()
   }
 
   #makeApi(): Room<Presence> {
-    const members = this
+    const view = this
     const close = () => this.#close()
     return {
       name: this.room,
       get state() {
-        return members.#state as RoomState
+        return view.#state as RoomState
       },
       get peers() {
-        members.#peers ??= [...members.#members.values()]
-          .filter(({ isShown }) => isShown)
-          .map(({ peer }) => peer)
-        return members.#peers
+        view.#peers ??= [...view.#listed].map(({ peer }) => peer)
+        return view.#peers
       },
       get presence() {
-        return members.#presence.value
+        return view.#presence
       },
-      updatePresence: (changes) => this.#presence.update(changes),
+      updatePresence: (changes) => {
+        this.#setPresence(changes)
+        this.#dispatch({ kind: 'ownPresenceChanged' })
+      },
       channel: (name, options) => this.#channels.open(name, options),
       addMedia: (stream, options = {}) => {
         checkOptions('addMedia', options, ['to'])
@@ -114,249 +136,284 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     }
   }
 
-  // ---- who is there ------------------------------------------------------------------------------------------------
+  // ---- what the room's connection reports ------------------------------------------------------------------------------
 
-  /** Members that were there before us are shown at once, and cause no event. */
   arrived(tab: KnownMember): void {
-    const { links } = this.#client // A lying edge can give a tab the session of another peer's link.
-    if (links.blocked.has(tab.id) || links.all.get(tab.connectionId)?.id !== tab.id) return
-    const isNew = this.#state !== 'joining'
-    const member: PeerMember<Presence> = {
-      tab,
-      peer: new RoomPeer(tab, {}, links),
-      version: -1,
-      isShown: !isNew,
-      heardAtMs: 0,
-    }
-    this.#members.set(tab.connectionId, member)
-    this.#left.delete(tab.connectionId)
-    this.#membersChanged()
-    this.#ungreeted.push(tab)
-    this.#greet()
-    if (isNew) member.timer = setTimeout(() => this.#showWithoutPresence(member), PRESENCE_WAIT_MS)
-    const early = this.#early.filter(({ message }) => message.tab.connectionId === tab.connectionId)
-    this.#early = this.#early.filter((waiting) => !early.includes(waiting))
-    for (const { message } of early) void this.receive(message)
-    this.described(tab)
-  }
-
-  departed({ connectionId }: Tab): void {
-    const member = this.#members.get(connectionId)
-    if (member === undefined) return
-    clearTimeout(member.timer)
-    this.#members.delete(connectionId)
-    // On a closed edge, the member may have lost its access.
-    if (this.#state !== 'closed' && member.tab.access === undefined) {
-      this.#left.set(connectionId, member)
-      member.timer = setTimeout(() => this.#left.delete(connectionId), DEPARTED_GRACE_MS)
-    }
-    this.#channels.tabLeft(member.tab)
-    this.#membersChanged()
-    if (member.isShown && this.#state !== 'closed') this.#listeners.emit('leave', member.peer)
-  }
-
-  #membersChanged(): void {
-    this.#peers = undefined
-    this.#presence.relayedTo = this.#isLarge ? this.#members.size : 0
-    this.#isPublished &&= this.#isLarge
+    const { links } = this.#client
+    const member = tab.connectionId
+    // A lying edge can give a tab the session of another peer's link.
+    if (this.#state === 'closed' || this.#isHidden(tab) || links.all.get(member)?.id !== tab.id) return
+    this.#members.set(member, { tab, peer: new RoomPeer(tab, 'connected', {}, links), heardAtMs: 0 })
+    this.delivery.added(tab)
+    this.#dispatch({ kind: 'arrived', member, reach: reachOf(tab) })
+    this.linkChanged(member)
+    this.#readRoster(tab)
     this.#client.features?.media?.membersChanged()
+  }
+
+  departed(tab: KnownMember, departure: Departure): void {
+    if (!this.#isMember(tab.connectionId)) return
+    this.delivery.removed(tab.connectionId, departure === 'left')
+    this.#channels.tabLeft(tab)
+    this.#dispatch({ kind: 'departed', member: tab.connectionId, hasLeft: departure === 'left' })
+    this.#client.features?.media?.membersChanged()
+  }
+
+  reachChanged(tab: KnownMember): void {
+    const reach = reachOf(tab)
+    this.delivery.reachChanged(tab.connectionId, reach)
+    this.#dispatch({ kind: 'reachChanged', member: tab.connectionId, reach })
+  }
+
+  returned(tab: KnownMember): void {
+    this.reachChanged(tab)
+    this.delivery.returned(tab.connectionId)
+  }
+
+  described(tab: KnownMember): void {
+    if (this.#members.get(tab.connectionId)?.peer.isOutdated(tab))
+      this.#dispatch({ kind: 'accessChanged', member: tab.connectionId })
+    this.#readRoster(tab)
+  }
+
+  /** Tells the roster whether a direct link keeps this member in the room. */
+  linkChanged(connectionId: string): void {
+    const { connection } = this.#active
+    const isLinked =
+      this.#isMember(connectionId) && this.#client.links.all.get(connectionId)?.isDirectAlive === true
+    if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
+      connection.give({ kind: 'linked', connectionId, isLinked })
   }
 
   stateChanged(state: RoomState, error?: WaypostError): void {
     const isFirst = this.#state === 'joining'
-    if (state === this.#state) return
+    if (state === this.#state || this.#state === 'closed') return
     this.#state = state
-    if (state === 'closed') {
-      for (const { timer } of [...this.#members.values(), ...this.#left.values()]) clearTimeout(timer)
-      this.#members.clear()
-      this.#ungreeted.splice(0)
-      this.#membersChanged()
-      this.#presence.close()
-      void this.#roster?.then((roster) => roster.close())
-      this.#channels.close(error ?? this.#closedError())
+    if (state === 'closed') this.#stop(error ?? this.#closedError())
+    else this.delivery.setOnline(state === 'joined')
+    if (isFirst) return this.#dispatch({ kind: 'entered' })
+    if (state === 'reconnecting') for (const tab of this.everyone) this.reachChanged(tab)
+    if (state === this.#state) this.#listeners.emit('state', state, error)
+  }
+
+  // ---- the membership machine ----------------------------------------------------------------------------------------
+
+  #dispatch(input: MembershipInput<Arrival>): void {
+    this.#runner.give(input)
+    this.#endTurn()
+  }
+
+  #perform(effect: MembershipEffect<Arrival>): void {
+    if (effect.kind === 'release') return this.#admit(effect.message)
+    if (effect.kind === 'refuse') return effect.message.refuse(effect.reason)
+    if (effect.kind === 'publishPresence') return void this.#publish()
+    const member = this.#members.get(effect.member)
+    if (member === undefined) return // A listener has closed the room.
+    const { tab } = member
+    switch (effect.kind) {
+      case 'listed':
+      case 'join':
+      case 'update': {
+        const presence = lacks(tab, DENIED.presence) ? {} : effect.presence
+        member.peer = new RoomPeer(tab, effect.state, presence, this.#client.links)
+        this.#listed.add(member)
+        this.#peers = undefined
+        return void (effect.kind !== 'listed' && this.#listeners.emit(effect.kind, member.peer))
+      }
+      case 'leave':
+        this.#listed.delete(member)
+        this.#peers = undefined
+        return void this.#listeners.emit('leave', member.peer)
+      case 'silenced':
+        return this.delivery.forget(effect.member, this.#isHidden(tab))
+      case 'forgotten':
+        return void this.#members.delete(effect.member)
+      case 'evict':
+        return this.#active.connection.give({ kind: 'forget', connectionId: effect.member })
+      case 'sendPresence':
+        return this.#sendPresence(tab, effect.as)
     }
-    if (!isFirst) this.#listeners.emit('state', state, error)
   }
 
-  async #close(): Promise<void> {
-    if (this.#state === 'closed') return
-    this.stateChanged('closed')
-    await this.#active.leave(Promise.allSettled(this.#sending))
+  #isMember(connectionId: string): boolean {
+    return this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
   }
 
-  /** The tab may have told us its presence before we lost sight of it. */
-  #showWithoutPresence(member: PeerMember<Presence>): void {
-    this.#show(member)
-    if (!this.#isLarge) this.#askForPresence(member.tab)
+  #missed(connectionId: string): void {
+    const member = this.#members.get(connectionId)
+    if (member !== undefined && !lacks(member.tab, DENIED.send)) this.#listeners.emit('missed', member.peer)
   }
 
-  #show(member: PeerMember<Presence>): void {
-    clearTimeout(member.timer)
-    if (member.isShown) return
-    member.isShown = true
-    this.#peers = undefined
-    this.#listeners.emit('join', member.peer)
+  /** Hides the tabs that the application has blocked or a feature has excluded, and shows the others again. */
+  refilter(isExcluded = this.#isExcluded): void {
+    this.#isExcluded = isExcluded
+    for (const tab of this.#active.members) {
+      if (this.#isHidden(tab)) {
+        this.departed(tab, 'revoked')
+        this.linkChanged(tab.connectionId)
+      } else if (!this.#isMember(tab.connectionId)) this.arrived(tab)
+    }
+  }
+
+  #isHidden(tab: Tab): boolean {
+    return this.#client.links.blocked.has(tab.id) || this.#isExcluded(tab)
+  }
+
+  // ---- presence ------------------------------------------------------------------------------------------------------
+
+  #setPresence(changes: Partial<Presence>): void {
+    this.#presence = mergePresence(this.#presence, changes)
+    this.#version = ++this.#client.presenceVersion
+  }
+
+  /** Presence is a message on the channel '': version, presence, and whether the sender asks for ours. */
+  #sendPresence({ connectionId: member }: Tab, as: 'datagram' | 'message' | 'question'): void {
+    const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'question'], 'presence')
+    if (as === 'datagram') return this.#sendDatagram(member, bytes)
+    // Ahead of all messages, so that peers know our name when our first message comes.
+    this.delivery
+      .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
+      .catch(({ cause }) =>
+        this.#dispatch({ kind: 'presenceFailed', member, isAbsent: cause === 'not-in-room' }),
+      )
+  }
+
+  #receivePresence(message: ReceivedMessage): void {
+    const [, version, presence, isQuestion] = message.values
+    if (typeof version !== 'number' || typeof presence !== 'object') return reject(this, message, 'invalid')
+    message.handling.finish()
+    this.#dispatch({
+      kind: 'presence',
+      member: message.tab.connectionId,
+      version,
+      presence,
+      isQuestion: isQuestion === true,
+    })
+  }
+
+  /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
+  #readRoster(tab: KnownMember): void {
+    if (tab.metadata.length <= 1 || !this.#isMember(tab.connectionId)) return
+    void this.#openRoster().then((roster) => roster?.receive(tab, tab.metadata.subarray(1)))
+  }
+
+  async #publish(): Promise<void> {
+    await (await this.#openRoster())?.publish(encodeCbor([this.#version, this.#presence], 'presence'))
+  }
+
+  /** Resolves to undefined if the room closes before the code has loaded. */
+  #openRoster(): Promise<RosterPresence | undefined> {
+    const isClosed = () => this.#state === 'closed'
+    this.#roster ??= loadPersistently(() => import('./roster-presence.ts'), isClosed).then((code) =>
+      code?.openRosterPresence(this, this.#client.parts, this.#active.connection, this.#channels),
+    )
+    return this.#roster
   }
 
   // ---- receiving -----------------------------------------------------------------------------------------------------
 
-  /** Returns a promise while a listener works on the message. */
-  receive(message: Message): Promise<unknown> | undefined {
-    const { connectionId } = message.tab
-    const member = this.#members.get(connectionId) ?? this.#left.get(connectionId)
-    if (member?.tab.id !== message.tab.id) return this.#holdEarly(message)
-    member.heardAtMs = nowMs()
-    if (message.values[0] === '') return this.#receivePresence(member, message.values)
+  receive(message: ReceivedMessage): void {
+    const [channel] = message.values
+    const isPresence = channel === ''
+    this.#admit({
+      from: message.tab,
+      bytes: message.size,
+      // Replies and our own channels do not wait, because a newcomer in a large room needs them to publish its presence.
+      followsJoin:
+        message.position !== undefined ||
+        (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
+      proceed: () =>
+        isPresence && !message.position ? this.#receivePresence(message) : this.delivery.receive(message),
+      refuse: (reason) => reject(this, message, reason),
+    })
+  }
+
+  /** Receives a request for repairs, or a status. */
+  receiveRepair(from: Tab, value: unknown, bytes: number): void {
+    const proceed = () => this.delivery.receiveRepair(from, value)
+    this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
+  }
+
+  receiveStream(from: Tab, incoming: IncomingStream): void {
+    const refuse = (reason: Rejection) =>
+      incoming.stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member')
+    this.#admitContent(from, (peer) => this.#channels.receiveStream(incoming, peer), refuse)
+  }
+
+  receiveMedia(from: Tab, stream: MediaStream, ended: Promise<void>): void {
+    const emit = (peer: Peer<Presence>) => this.#listeners.emit('media', stream, { from: peer, ended })
+    this.#admitContent(from, emit, () => this.dropped('not-allowed'))
+  }
+
+  #admitContent(from: Tab, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
+    const proceed = () => {
+      const { tab, peer } = this.#members.get(from.connectionId) as Member<Presence>
+      if (lacks(tab, DENIED.send)) refuse('not-allowed')
+      else if (this.#isMember(tab.connectionId)) receive(peer)
+      else refuse('not-in-room')
+    }
+    this.#admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
+  }
+
+  /** A link can be faster than the edge, which says who is in the room, so the machine holds what comes too early. */
+  #admit(arrival: Arrival): void {
+    const { id, connectionId: member } = arrival.from
+    if (this.#state === 'closed') return arrival.refuse('not-in-room')
+    if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
+    const state = this.#machine.stateOf(member)
+    if (state === undefined || (state === 'arriving' && arrival.followsJoin))
+      this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
+    else if (this.#members.get(member)?.tab.id === id) arrival.proceed()
+    else arrival.refuse('not-in-room')
+  }
+
+  #deliver(message: ReceivedMessage): void {
+    const member = this.#members.get(message.tab.connectionId)
+    if (member === undefined) return reject(this, message, 'not-in-room')
+    if (this.#isHidden(member.tab)) return reject(this, message, 'unwanted')
     // A member without the right may still answer requests, and ask for the key of presence.
     const [channel] = message.values
-    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && channel !== 'waypost/presence-key')
-      return void this.dropped('not-allowed')
-    if (!this.#left.has(connectionId)) this.#show(member)
-    return this.#channels.receive({ ...message, from: member.peer })
+    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
+      return reject(this, message, 'not-allowed')
+    member.heardAtMs = nowMs()
+    this.#channels.receive({ ...message, from: member.peer })
   }
 
-  receiveStream({ connectionId }: Tab, incoming: IncomingStream): void {
-    const member = this.#members.get(connectionId)
-    if (member === undefined) incoming.stream.refuse('not-a-member')
-    else if (lacks(member.tab, DENIED.send)) incoming.stream.refuse('not-allowed')
-    else this.#channels.receiveStream(incoming, member.peer)
+  overflowed({ tab, position }: ReceivedMessage): void {
+    // The sender of a room-wide message does not learn about one member's rejection, so the member's application has to.
+    if (position?.length === 3) this.#missed(tab.connectionId)
   }
 
-  /** A link can be faster than the edge, which says who is in the room. */
-  #holdEarly(message: Message): undefined {
-    const now = nowMs()
-    const waiting = this.#early.filter(({ untilMs }) => untilMs > now).slice(1 - EARLY_MESSAGES_MAX)
-    for (let dropped = this.#early.length - waiting.length; dropped > 0; dropped--)
-      this.dropped('not-a-member')
-    this.#early = [...waiting, { message, untilMs: now + STRANGER_WAITS_MS }]
-  }
-
-  /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
-  async described({ id, connectionId, metadata, access }: KnownMember): Promise<void> {
-    const member = this.#members.get(connectionId)
-    if (member && (member.peer.userId !== access?.userId || member.peer.claims !== access?.claims))
-      this.#update(member, member.peer.presence)
-    if (metadata.length === 0) return
-    try {
-      await (await this.#openRoster()).receive({ id, connectionId }, metadata.subarray(1))
-    } catch {
-      this.dropped('malformed')
-    }
-  }
-
-  async #publish(): Promise<void> {
-    this.#isPublished = true
-    await (await this.#openRoster()).publish(this.#presence.rosterBytes)
-  }
-
-  #openRoster(): Promise<RosterPresence> {
-    this.#roster ??= import('./roster-presence.ts').then(({ openRosterPresence }) =>
-      openRosterPresence(this, this.#client.parts, this.#active.connection, this.#channels),
-    )
-    return this.#roster
-  }
+  // ---- sending -------------------------------------------------------------------------------------------------------
 
   get unsent(): number {
     return this.#channels.unsent
   }
 
-  /** Members of small rooms are all linked with each other. In large rooms that would be too many links. */
-  get #isLarge(): boolean {
-    return this.#members.size >= SMALL_ROOM_PEERS_MAX
-  }
-
-  /** We see a tab again that was hidden. It has told us its presence before, and does not know that we forgot it. */
-  unhidden(tab: KnownMember): void {
-    this.arrived(tab)
-    this.#askForPresence(tab)
-  }
-
-  #askForPresence(tab: Tab): void {
-    this.#sendByLink(tab, this.#presence.question, { priority: 'critical' }).catch(() => {})
-  }
-
-  #receivePresence(
-    member: PeerMember<Presence>,
-    [, version, presence, isQuestion]: readonly unknown[],
-  ): undefined {
-    if (isQuestion === true) this.#sendPresence(this.#presence.bytes, true, [member.tab])
-    if (typeof version !== 'number' || typeof presence !== 'object' || presence === null)
-      return void this.dropped('malformed')
-    if (version <= member.version) return
-    const isFirst = member.version < 0
-    member.version = version
-    const isHidden = lacks(member.tab, DENIED.presence) || (isFirst && Object.keys(presence).length === 0)
-    if (!isHidden) this.#update(member, presence)
-    this.#show(member)
-  }
-
-  #update(member: PeerMember<Presence>, presence: Partial<Presence>): void {
-    member.peer = new RoomPeer(member.tab, presence, this.#client.links)
-    this.#peers = undefined
-    if (member.isShown) this.#listeners.emit('update', member.peer)
-  }
-
-  // ---- sending -------------------------------------------------------------------------------------------------------
-
   checkRight(): void {
     this.#active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
   }
 
-  async send(bytes: Uint8Array, options: SendOptions & { readonly to?: To }): Promise<Via> {
+  async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
     if (this.#state === 'closed') throw this.#closedError()
-    this.#client.links.messageAtMs = nowMs()
-    const { to } = options
-    const tabs = to === undefined ? this.everyone : this.#tabsOf(to)
+    const { links } = this.#client
+    links.messageAtMs = nowMs()
     if (options.reliable === false) {
-      for (const tab of tabs) this.#sendDatagram(tab, bytes)
-      return this.#client.links.all.get(tabs[0]?.connectionId ?? '')?.via ?? 'relay'
+      const tabs = to === undefined ? this.everyone : this.#tabsOf(to)
+      for (const { connectionId } of tabs) this.#sendDatagram(connectionId, bytes)
+      return links.all.get(tabs[0]?.connectionId ?? '')?.via ?? 'relay'
     }
-    if (to === undefined && this.#isLarge && bytes.length <= BROADCAST_BYTES_MAX) {
-      await this.#active.broadcast(bytes)
-      return 'relay'
-    }
-    return this.#sendToFirst(tabs, bytes, options)
+    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    if (to === undefined) return this.delivery.sendAll(bytes, limits)
+    const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
+    // A peer's id can name several tabs. All get the message, and the first to confirm it is enough.
+    const sending = this.#tabsOf(to).map(({ connectionId }) =>
+      this.delivery[method](connectionId, bytes, limits),
+    )
+    return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
 
-  #sendTo(tab: Tab, bytes: Uint8Array, options: SendOptions): Promise<Via> {
-    const sending = this.#sendByLink(tab, bytes, options)
-    const settled = sending.catch(() => {}).finally(() => this.#sending.delete(settled))
-    this.#sending.add(settled)
-    return sending
-  }
-
-  /** Resolves when the first tab has the message. The others get it too, but a slow one does not hold up the sender. */
-  async #sendToFirst(
-    tabs: readonly Tab[],
-    bytes: Uint8Array,
-    options: SendOptions & { readonly to?: To },
-  ): Promise<Via> {
-    try {
-      return await Promise.any(tabs.map((tab) => this.#sendTo(tab, bytes, options)))
-    } catch (error) {
-      const errors = (error as AggregateError).errors as readonly WaypostError[]
-      const serious = errors.find(({ code }) => options.to !== undefined || code !== 'peer-unreachable')
-      if (serious !== undefined) throw serious
-      return 'relay' // Everyone has left.
-    }
-  }
-
-  /** Ahead of all messages, so that peers know our name when our first message comes. */
-  #sendPresence(bytes: Uint8Array, isReliable: boolean, tabs = this.everyone): void {
-    if (this.#isLarge) return void this.#publish()
-    for (const tab of tabs) {
-      if (isReliable) this.#sendByLink(tab, bytes, { priority: 'critical' }).catch(() => {})
-      else this.#sendDatagram(tab, bytes)
-    }
-  }
-
-  async #sendByLink({ connectionId }: Tab, bytes: Uint8Array, options: SendOptions): Promise<Via> {
-    const link = this.#client.links.all.get(connectionId)
-    if (link === undefined) throw new WaypostError('peer-unreachable', 'the peer has left')
-    return link.send('control', bytes, options)
-  }
-
-  #sendDatagram({ connectionId }: Tab, bytes: Uint8Array): void {
+  #sendDatagram(connectionId: string, bytes: Uint8Array): void {
     const link = this.#client.links.all.get(connectionId)
     link?.connect()
     link?.sendDatagram(bytes)
@@ -366,28 +423,35 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     return this.#client.openStream(tab)
   }
 
-  receiveMedia({ connectionId }: Tab, stream: MediaStream, ended: Promise<void>): void {
-    const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.tab, DENIED.send))
-      this.#listeners.emit('media', stream, { from: member.peer, ended })
+  get everyone(): readonly KnownMember[] {
+    return [...this.#members.values()].map(({ tab }) => tab).filter((tab) => this.#isMember(tab.connectionId))
   }
 
-  get everyone(): readonly Tab[] {
-    return [...this.#members.values()].map(({ tab }) => tab)
+  audience(): readonly Tab[] {
+    if (this.#state === 'closed') throw this.#closedError()
+    const { everyone } = this
+    if (everyone.length > 0 || this.#state === 'joined') return everyone
+    const hint = "Send it again when `room.state` is 'joined'."
+    throw new WaypostError(
+      'edge-unreachable',
+      `the room '${this.room}' is reconnecting, so we do not know who is in it`,
+      { hint },
+    )
   }
 
+  /** Of a peer's tabs, returns the reachable one that we heard from last. */
   tabOf(to: To): Tab {
-    const members = this.#tabsOf(to).map(
-      ({ connectionId }) => this.#members.get(connectionId) as PeerMember<Presence>,
-    )
-    return members.reduce((last, member) => (member.heardAtMs > last.heardAtMs ? member : last)).tab
+    const rank = (tab: KnownMember) =>
+      reachOf(tab) === 'none' ? -1 : (this.#members.get(tab.connectionId)?.heardAtMs ?? 0)
+    return this.#tabsOf(to).reduce((best, tab) => (rank(tab) > rank(best) ? tab : best))
   }
 
-  #tabsOf(to: To): readonly Tab[] {
+  #tabsOf(to: To): readonly KnownMember[] {
+    if (this.#state === 'closed') throw this.#closedError()
     const { id, connectionId } = (typeof to === 'string' ? { id: to } : to) as Partial<Tab>
-    const found = this.everyone.filter((tab) =>
-      connectionId === undefined ? tab.id === id : tab.connectionId === connectionId,
-    )
+    const member = this.#members.get(connectionId ?? '')
+    if (member !== undefined && this.#isMember(member.tab.connectionId)) return [member.tab]
+    const found = connectionId === undefined ? this.everyone.filter((tab) => tab.id === id) : []
     if (found.length > 0) return found
     if (typeof id !== 'string') throw new TypeError('`to` must be a peer or the id of a peer')
     throw new WaypostError('peer-unreachable', `the peer ${id} is not in the room '${this.room}'`)
@@ -397,7 +461,38 @@ export class RoomMembers<Presence extends object> implements ChannelOwner, RoomO
     this.#client.dropped(reason)
   }
 
+  // ---- closing -------------------------------------------------------------------------------------------------------
+
+  async #close(): Promise<void> {
+    if (this.#state === 'closed') return
+    // A direct link would keep us in the room for a member that the edge cannot tell about our leave.
+    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
+    for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // It fails only if the link is gone, which tells them too.
+    // The name must be free before a `state` listener joins the room again.
+    const leaving = this.#active.leave(this.delivery.flush())
+    this.stateChanged('closed')
+    await leaving
+  }
+
+  #stop(error: WaypostError): void {
+    this.#members.clear()
+    this.#listed.clear()
+    this.#peers = undefined
+    this.#runner.give({ kind: 'close' })
+    queueMicrotask(() => this.#runner.stop())
+    this.delivery.stopReceiving()
+    void this.#roster?.then((roster) => roster?.close())
+    this.#channels.close(error)
+    this.#client.features?.media?.membersChanged()
+  }
+
   #closedError(): WaypostError {
     return new WaypostError('closed', `the room '${this.room}' is closed`)
   }
+}
+
+function reachOf({ attendance, isLinked }: KnownMember): Reach {
+  if (attendance === 'present') return 'edge'
+  return isLinked ? 'link' : 'none'
 }

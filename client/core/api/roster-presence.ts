@@ -4,12 +4,11 @@
 import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
-import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
 import type { Tab } from '../types.ts'
-import type { ChannelMessage } from './channel-owner.ts'
+import { type ReceivedMessage, tryDecodeCbor, UNACKNOWLEDGED } from './channel-owner.ts'
 import type { Channels } from './channels.ts'
 
 /** The start of the key's hash, so a member cannot give a wrong key for an id. */
@@ -18,10 +17,15 @@ const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 
 /** The first member makes the key. Others wait this long for it before they make their own. */
 const KEY_WAIT_MS = 3_000
+/** A member gets this long to give us a key before we ask another one. */
+const KEY_ANSWER_MS = 10_000
+/** If no member gave us a key, we ask again after this time. */
+const KEY_RETRY_MS = 5_000
 
 export interface RosterPresenceOwner {
   /** True for one member of the room. */
   readonly isFirst: boolean
+  isMember(tab: Tab): boolean
   askForKey(tab: Tab, id: string): Promise<unknown>
   publish(sealed: Uint8Array): void
   /** A member's presence, decrypted. */
@@ -48,6 +52,10 @@ export class RosterPresence {
   readonly #asked = new Set<string>()
   /** By connection: presences whose key we do not have yet. */
   readonly #unread = new Map<string, SealedPresence>()
+  /** The same, for members that have failed to give us the key. They are asked again later. */
+  readonly #unanswered = new Map<string, SealedPresence>()
+  #retry: ReturnType<typeof setTimeout> | undefined
+  #isClosed = false
   #presence: Uint8Array | undefined
   #waiting: ReturnType<typeof setTimeout> | undefined
   /** The key that we publish with. */
@@ -68,13 +76,15 @@ export class RosterPresence {
   async publish(presence: Uint8Array): Promise<void> {
     this.#presence = presence
     if (this.#own !== undefined) return this.#publish(this.#own)
-    if (this.#asked.size > 0) return
+    if (this.#asked.size > 0 || this.#isClosed) return
     if (this.#owner.isFirst) return this.#makeKey()
     this.#waiting ??= setTimeout(() => this.#makeKey(), KEY_WAIT_MS)
   }
 
   close(): void {
+    this.#isClosed = true
     clearTimeout(this.#waiting)
+    clearTimeout(this.#retry)
   }
 
   async #makeKey(): Promise<void> {
@@ -83,19 +93,33 @@ export class RosterPresence {
 
   /** Reads a member's presence from the roster, as soon as there is a key for it. */
   async receive(tab: Tab, sealed: Uint8Array): Promise<void> {
-    if (sealed.length < SEALED_AT) return
+    this.#unanswered.delete(tab.connectionId)
+    this.#unread.delete(tab.connectionId)
+    if (sealed.length < SEALED_AT || this.#isClosed) return
     const id = keyIdOf(sealed)
     const key = this.#keys.get(id)
     if (key !== undefined) return this.#open(key, { tab, sealed })
     this.#unread.set(tab.connectionId, { tab, sealed })
     if (this.#asked.has(id)) return
     this.#asked.add(id)
-    const answer = await this.#owner.askForKey(tab, id).catch(() => undefined)
+    const answer = await this.#owner.askForKey(tab, id).catch(() => undefined) // We ask again below.
     this.#asked.delete(id)
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
     if (isKey && (await this.#learn(answer)) === id) return
-    this.#unread.delete(tab.connectionId)
+    const unread = this.#unread.get(tab.connectionId)
+    if (unread !== undefined && keyIdOf(unread.sealed) === id) {
+      this.#unread.delete(tab.connectionId)
+      this.#unanswered.set(tab.connectionId, unread)
+      if (!this.#isClosed) this.#retry ??= setTimeout(() => this.#askAgain(), KEY_RETRY_MS)
+    }
     await this.#askNext(id)
+  }
+
+  #askAgain(): void {
+    this.#retry = undefined
+    const unanswered = [...this.#unanswered.values()]
+    this.#unanswered.clear()
+    for (const { tab, sealed } of unanswered) if (this.#owner.isMember(tab)) void this.receive(tab, sealed)
   }
 
   /** The member did not answer. Others may have the same key. */
@@ -115,11 +139,10 @@ export class RosterPresence {
       this.#own = key
       await this.#publish(key)
     }
-    for (const unread of [...this.#unread.values()]) {
-      if (keyIdOf(unread.sealed) !== id) continue
-      this.#unread.delete(unread.tab.connectionId)
-      await this.#open(key, unread)
-    }
+    const unread = [...this.#unread.values(), ...this.#unanswered.values()].filter(
+      ({ sealed }) => keyIdOf(sealed) === id,
+    )
+    await Promise.all(unread.map(({ tab, sealed }) => this.receive(tab, sealed)))
     return id
   }
 
@@ -139,8 +162,9 @@ export class RosterPresence {
 }
 
 interface PresenceRoom {
+  readonly room: string
   readonly everyone: readonly Tab[]
-  receive(message: Omit<ChannelMessage<unknown>, 'from'>): unknown
+  receive(message: ReceivedMessage): void
 }
 
 export function openRosterPresence<From>(
@@ -155,11 +179,21 @@ export function openRosterPresence<From>(
     get isFirst() {
       return room.everyone.every(({ connectionId }) => identity.connectionId < connectionId)
     },
-    askForKey: (to, id) => keys.request(id, { to }),
+    isMember: ({ connectionId }) => connection.machine.roster.of(connectionId) !== undefined,
+    askForKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
     publish: (sealed) => connection.give({ kind: 'describe', metadata: concat([mark, sealed]) }),
     received: (tab, bytes) => {
       if (connection.machine.roster.of(tab.connectionId) === undefined) return
-      room.receive({ tab, values: ['', ...decodeCbor(bytes)], via: 'relay', size: bytes.length })
+      const values = ['', ...tryDecodeCbor(bytes).slice(0, 2)]
+      room.receive({
+        tab,
+        room: room.room,
+        values,
+        position: undefined,
+        via: 'relay',
+        size: bytes.length,
+        handling: UNACKNOWLEDGED,
+      })
     },
   })
   keys.on('message', (id) => roster.keyOf(id))

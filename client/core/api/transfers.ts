@@ -37,7 +37,7 @@ export interface IncomingStream {
   readonly stream: PeerStream
 }
 
-type Owner = Pick<ChannelOwner, 'room' | 'everyone' | 'tabOf' | 'checkRight' | 'openStream'>
+type Owner = Pick<ChannelOwner, 'room' | 'audience' | 'tabOf' | 'checkRight' | 'openStream'>
 
 export async function openStream(
   owner: Owner,
@@ -57,7 +57,7 @@ export async function sendFile(
 ): Promise<void> {
   if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
   const { name = 'file', type, size } = file as File
-  const tabs = to === undefined ? owner.everyone : [tabOf(owner, to)]
+  const tabs = to === undefined ? owner.audience() : [tabOf(owner, to)]
   /** The progress of each tab that has accepted the file. */
   const fractions = new Map<Tab, number>()
   const failures = new Map<Tab, WaypostError>()

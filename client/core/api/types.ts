@@ -162,11 +162,19 @@ export interface Room<Presence extends object = Fields> extends Closable {
 export type RoomState = 'joined' | 'reconnecting' | 'closed'
 
 export interface RoomEvents<Presence extends object> {
-  /** A peer came after us. Updates and reconnects are no joins. */
+  /** A peer came after us. A peer that only reconnects does not join again. */
   join(peer: Peer<Presence>): void
+  /** A peer closed the room, lost its access, or did not come back within the grace period of 30 seconds. */
   leave(peer: Peer<Presence>): void
-  /** A peer's presence changed. */
+  /** A peer's `presence`, `state` or user changed. */
   update(peer: Peer<Presence>): void
+  /**
+   * Messages that the peer sent to everyone are lost to us, or may be: we were cut off for too long, or fell too far behind.
+   *
+   * @example
+   * room.on('missed', async (peer) => showHistory(await history.request('all', { to: peer })))
+   */
+  missed(peer: Peer<Presence>): void
   /** A peer sends sound or pictures. `ended` resolves when nothing more comes. */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
   /** `error` says why a room closed that we did not leave. */
@@ -182,10 +190,14 @@ export interface Contact {
   readonly claims?: Readonly<Fields> | undefined
 }
 
+/** `reconnecting`: neither the edge nor a direct link leads to the peer right now. Messages to it wait. */
+export type PeerState = 'connected' | 'reconnecting'
+
 /** One tab of a peer in a room, as it was when the object was made. */
 export interface Peer<Presence extends object = Fields> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
+  readonly state: PeerState
   readonly presence: Partial<Presence>
   /** Undefined while the peer cannot be reached. */
   readonly via: Via | undefined
@@ -220,7 +232,7 @@ export interface Receipt {
   readonly via: Via
 }
 
-/** Zod, Valibot, ArkType and others have schemas of this kind. Messages that do not match are dropped and counted. */
+/** Zod, Valibot, ArkType and others have schemas of this kind. A message that does not match is rejected, and a send to us alone fails. */
 export interface Schema<T> {
   readonly '~standard': {
     validate(value: unknown): unknown
@@ -293,7 +305,14 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
 
 export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   extends Omit<Channel<Message, Reply, From>, 'send' | 'sendFile'> {
-  /** Without `to`: sends to everyone in the room. Resolves when the first of them, or the relay, has the message. */
+  /**
+   * Without `to`: sends to everyone in the room. Resolves when the first of them or the relay has the message, or at once if nobody else is
+   * in the room. While the client is cut off, it waits.
+   *
+   * @throws {WaypostError} `timeout` if nobody confirms the message in time. It may still arrive.
+   * @example
+   * await chat.send('Hello, everyone')
+   */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   /** Without `to`: offers the file to everyone in the room. Resolves when all who accept it have it. */
   sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>

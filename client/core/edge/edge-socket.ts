@@ -6,7 +6,13 @@ import type {
   SocketEffect,
   SocketInput,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { CLOSE_CODE_BASE, nameOf, REFUSAL, RENEW_LEASE } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  CLOSE_RECONNECTING,
+  nameOf,
+  REFUSAL,
+  RENEW_LEASE,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -31,6 +37,7 @@ export interface EdgeSocketOptions {
   readonly give: (input: EdgeSocketInput) => void
 }
 
+const NORMAL = 1000
 /** The code of a socket that broke, or that could not be opened. */
 const ABNORMAL = 1006
 
@@ -107,7 +114,7 @@ export class EdgeSocket {
       case 'passRefused':
         return this.edge.refused(effect.pass, effect.challenge)
       case 'closeSocket':
-        return this.#close()
+        return this.#close(effect.isLeaving ? NORMAL : CLOSE_RECONNECTING)
       case 'sendText':
         return this.#send(effect.text)
       case 'sendMessage':
@@ -174,8 +181,8 @@ export class EdgeSocket {
   }
 
   /** Ignores all later events of the socket: the machine has given it up. */
-  #close(): void {
-    this.#socket?.close()
+  #close(code: number): void {
+    this.#socket?.close(code)
     this.#socket = undefined
     this.#isSilent = true
   }

@@ -62,8 +62,6 @@ export class Edge {
   problem: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
-  /** True while the edge asks its clients to leave. */
-  isDrained = false
   /** Resolves when the client knows why the last socket failed. The next socket waits for it. */
   diagnosis: Promise<unknown> | undefined
   readonly client: EdgeClient

@@ -18,7 +18,6 @@ export class Edges {
   /** Set if peers named other edges. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   moved = () => {}
-  drainChanged = () => {}
   /** True while no edge is known to work. */
   isTroubled = false
   /** Called when an edge fails and no other one is known to work. */

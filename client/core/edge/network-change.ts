@@ -22,3 +22,10 @@ export function watchNetwork(changed: () => void): () => void {
     stopWatchingClock()
   }
 }
+
+/** Calls `hidden` when the page is closed, or put into the back/forward cache. Returns a function that stops watching. */
+export function watchPageHide(hidden: () => void): () => void {
+  if (typeof window === 'undefined') return () => {}
+  window.addEventListener('pagehide', hidden)
+  return () => window.removeEventListener('pagehide', hidden)
+}

@@ -9,6 +9,7 @@ const BROKEN = { code: 1006, reason: '' }
 const EVENT_PREFIX = 'data: '
 /** A closed socket sends its last messages for this long. */
 const FLUSH_TIMEOUT_MS = 2_000
+const KEEPALIVE_LENGTH_MAX = 4_096
 /** The wait after a refused request, if the edge names none. */
 const RETRY_MS = 1_000
 
@@ -38,10 +39,10 @@ export class TunnelSocket {
     void this.#post()
   }
 
-  close(): void {
+  close(code = 1000): void {
     if (this.readyState !== WebSocket.OPEN) return this.#end(BROKEN)
     this.readyState = WebSocket.CLOSING
-    this.#unsent += encodeEvent({ code: 1000, reason: '' })
+    this.#unsent += encodeEvent({ code, reason: '' })
     void this.#post()
     const timer = setTimeout(() => this.#end(BROKEN), FLUSH_TIMEOUT_MS)
     this.#ended.signal.addEventListener('abort', () => clearTimeout(timer))
@@ -79,7 +80,9 @@ export class TunnelSocket {
     while (this.#unsent !== '' && !signal.aborted) {
       const body = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
       const paced = sleep(TUNNEL_POST_PERIOD_MS)
-      const request = { method: 'POST', headers, body, signal }
+      // A page that is being closed can only say goodbye with a request that outlives it. Browsers allow that for small ones.
+      const keepalive = this.readyState === WebSocket.CLOSING && body.length < KEEPALIVE_LENGTH_MAX
+      const request = { method: 'POST', headers, body, signal, keepalive }
       // A failed request ends the socket below, and its owner reconnects.
       const response = await fetch(this.#edge.address('v1/tunnels/events'), request).catch(() => undefined)
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)

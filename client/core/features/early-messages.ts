@@ -3,12 +3,13 @@
 
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room-client/limits.ts'
+import { type Handling, reject } from '../api/channel-owner.ts'
 import type { Via } from '../api/types.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { WaypostClient } from '../waypost.ts'
 
 interface HeldMessages {
-  readonly messages: [Uint8Array, Via][]
+  readonly messages: [Uint8Array, Via, Handling][]
   readonly timer: ReturnType<typeof setTimeout>
   bytes: number
 }
@@ -21,7 +22,7 @@ export class EarlyMessages {
     this.#client = client
   }
 
-  hold(from: PeerLink, bytes: Uint8Array, via: Via): void {
+  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     const held: HeldMessages = this.#held.get(from) ?? {
       messages: [],
       timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
@@ -29,19 +30,19 @@ export class EarlyMessages {
     }
     this.#held.set(from, held)
     held.bytes += bytes.length + LINK_OVERHEAD_BYTES
-    if (held.bytes > UNPROVEN_BYTES_MAX) this.#client.dropped('stranger')
-    else held.messages.push([bytes.slice(), via])
+    if (held.bytes > UNPROVEN_BYTES_MAX) reject(this.#client, { handling }, 'unwanted')
+    else held.messages.push([bytes.slice(), via, handling])
   }
 
-  /** Delivers the messages if the application has met the tab. Otherwise drops them. */
+  /** Delivers the messages if the application has met the tab. Otherwise rejects them. */
   release(from: PeerLink): void {
     const held = this.#held.get(from)
     if (held === undefined) return
     this.#held.delete(from)
     clearTimeout(held.timer)
-    for (const [bytes, via] of held.messages)
-      if (from.isMet) this.#client.receive(from, bytes, via, () => {})
-      else this.#client.dropped('stranger')
+    for (const [bytes, via, handling] of held.messages)
+      if (from.isMet) this.#client.receive(from, bytes, via, handling)
+      else reject(this.#client, { handling }, 'unwanted')
   }
 
   close(): void {

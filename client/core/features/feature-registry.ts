@@ -4,6 +4,7 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import type { Handling } from '../api/channel-owner.ts'
 import type { Via } from '../api/types.ts'
 import { isStoredAsBlocked } from '../blocked-peers.ts'
 import { edgeDirectory } from '../edge/edge-access.ts'
@@ -152,14 +153,15 @@ export class FeatureRegistry implements ClientFeatures {
     this.away = handler
     const client = this.#client
     return {
-      deliver: ({ from, data, via }) => client.receiveIndirect({ id: from, connectionId: from }, data, via),
+      deliver: ({ from, data, via }) => client.receiveMail({ id: from, connectionId: from }, data, via),
       isBlocked: (peer) => isStoredAsBlocked(client, peer),
       report: (receipt) => client.channels.receiptCame(receipt),
     }
   }
 
-  hold(from: PeerLink, bytes: Uint8Array, via: Via): void {
-    if (!this.#closing.signal.aborted) this.#early.hold(from, bytes, via)
+  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
+    if (this.#closing.signal.aborted) handling.refuse('unwanted')
+    else this.#early.hold(from, bytes, via, handling)
   }
 
   /** Tells all features if a tab connected or disconnected. */

@@ -33,8 +33,9 @@ export class Circuit implements Relay {
       session: fromBase64url(connectionId) as Uint8Array,
       address: 0,
       metadata: new Uint8Array(),
-      missingUntilMs: undefined,
-      missed: false,
+      attendance: 'present',
+      graceUntilMs: 0,
+      isLinked: false,
     }
     this.network = network
     this.#links = links

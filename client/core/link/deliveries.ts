@@ -1,9 +1,11 @@
 // Messages that a link is delivering, each with the promise that its sender waits for.
 
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { lateError } from '../../../protocol/core/late-errors.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { LinkVia } from '../types.ts'
 
-export type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned'
+export type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
 
 interface Delivery {
   readonly resolve: (via: LinkVia) => void
@@ -63,9 +65,45 @@ export class Deliveries {
     this.#isClosing = true
   }
 
-  #errorOf(outcome: 'timeout' | 'abandoned'): WaypostError {
-    if (outcome === 'timeout') return new WaypostError('timeout', 'the peer did not acknowledge in time')
+  #errorOf(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
+    if (outcome === 'timeout')
+      return new WaypostError(
+        'timeout',
+        'the peer did not acknowledge the message in time; it may still arrive',
+      )
+    if (outcome !== 'abandoned') return rejectionError(outcome)
     if (this.#isClosing) return new WaypostError('closed', 'closed before the peer acknowledged')
     return new WaypostError('peer-unreachable', 'the peer left and did not come back')
+  }
+}
+
+/** The error's `cause` is the receiver's reason. */
+function rejectionError(cause: Rejection): WaypostError {
+  switch (cause) {
+    case 'not-in-room':
+      return new WaypostError('peer-unreachable', 'the peer is not in the room with us', {
+        cause,
+        hint: 'It may just have left.',
+      })
+    case 'not-allowed':
+      return new WaypostError(
+        'not-allowed',
+        'the peer rejected the message, because we lack the right to send it',
+        { cause },
+      )
+    case 'invalid':
+      return lateError(
+        'declined',
+        "the peer rejected the message, because it does not match the channel's schema",
+        { cause },
+      )
+    case 'overloaded':
+      return lateError(
+        'declined',
+        'the peer rejected the message, because too many are already waiting for a listener there',
+        { cause },
+      )
+    case 'unwanted':
+      return lateError('declined', 'the peer rejected the message', { cause })
   }
 }

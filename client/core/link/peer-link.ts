@@ -5,13 +5,19 @@ import type { DropReason } from '../../../protocol/core/drops.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/key-exchange/limits.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
-import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
+import {
+  type LinkEffect,
+  type LinkInput,
+  LinkMachine,
+  type ReadPosition,
+} from '../../../protocol/core/link/machine.ts'
 import { isReservedName } from '../../../protocol/core/names.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/negotiation/limits.ts'
 import type { PathName } from '../../../protocol/core/path.ts'
 import type { Priority } from '../../../protocol/core/priority-queue.ts'
-import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
+import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import { type Handling, UNACKNOWLEDGED } from '../api/channel-owner.ts'
 import { type Alarm, MachineRunner, nowMs, setAlarm } from '../machine-runner.ts'
 import type { Relay, RelayPath } from '../room/room-connection.ts'
 import type { LinkStatus, LinkVia, PeerId, Tab } from '../types.ts'
@@ -25,6 +31,8 @@ export interface PeerLinkOptions {
   /** True on exactly one side. It decides whose handshake and whose offer goes on if both start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
+  /** Where an earlier link to this tab stopped reading. */
+  readonly resumeAt: ReadPosition | undefined
   makeSecure(listener: SecureLinkListener): SecureLink
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
   loadDirect(): Promise<DirectConnections | undefined>
@@ -33,11 +41,13 @@ export interface PeerLinkOptions {
 }
 
 export interface LinkListener {
-  /** Receives a message or datagram of the application. Call `consumed` when the application has handled it. */
-  receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, consumed: () => void): void
+  /** Receives a message or datagram of the application. */
+  receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
   /** Receives a message of the client itself. */
   receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void
   pathChanged(link: PeerLink): void
+  /** `isDirectAlive` has changed. */
+  directChanged(link: PeerLink): void
   dropped(reason: DropReason): void
 }
 
@@ -60,8 +70,8 @@ export class PeerLink implements Tab, ConnectableLink {
   isHearsay = false
   /** The rooms that the tab is in, each with the path through it while there is one. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
-  readonly #link = new LinkMachine(newEpoch())
-  readonly #runner = new MachineRunner<LinkInput, LinkEffect>(this.#link, (effect) => this.#perform(effect))
+  readonly #link: LinkMachine
+  readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
   readonly secure: SecureLink
   /** Undefined until a direct connection is wanted for the first time. */
@@ -78,6 +88,8 @@ export class PeerLink implements Tab, ConnectableLink {
     this.connectionId = options.tab.connectionId
     this.#options = options
     this.#listener = listener
+    this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt: options.resumeAt })
+    this.#runner = new MachineRunner(this.#link, (effect) => this.#perform(effect))
     this.#deliveries = new Deliveries(options.counts)
     this.secure = options.makeSecure(this.#secureListener())
   }
@@ -91,6 +103,14 @@ export class PeerLink implements Tab, ConnectableLink {
 
   get isReachable(): boolean {
     return this.#link.path !== undefined
+  }
+
+  get isDirectAlive(): boolean {
+    return this.#link.isDirectAlive && !this.isClosed
+  }
+
+  get readPosition(): ReadPosition | undefined {
+    return this.#link.readPosition
   }
 
   /** True if a room shows the tab, though it may not be reachable this moment. */
@@ -229,16 +249,14 @@ export class PeerLink implements Tab, ConnectableLink {
     switch (effect.kind) {
       case 'transmit':
         return this.secure.transmit(effect.path, effect.channel, effect.frame)
-      case 'deliver': {
-        const { lane, data } = effect
-        const bytes = data.length // The closure must not keep the data.
-        const consumed = () => this.#runner.give({ kind: 'consumed', lane, bytes })
-        if (lane === 'streams' || lane === 'service')
-          return this.#listener.receiveService(this, lane, data, consumed)
-        return this.#listener.receive(this, data, viaOf(effect.via), consumed)
-      }
+      case 'deliver':
+        return this.#deliver(effect)
       case 'deliverDatagram':
-        return this.#listener.receive(this, effect.data, viaOf(effect.via), () => {})
+        return this.#listener.receive(this, effect.data, viaOf(effect.via), UNACKNOWLEDGED)
+      case 'rejected':
+        return this.#deliveries.settle(effect.token, effect.reason)
+      case 'directChanged':
+        return this.#listener.directChanged(this)
       case 'settled':
         return this.#deliveries.settle(
           effect.token,
@@ -257,6 +275,29 @@ export class PeerLink implements Tab, ConnectableLink {
       case 'drop':
         return this.dropped(effect.reason)
     }
+  }
+
+  #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
+    const bytes = data.length // The closures must not keep the data.
+    const consumed = () => this.#runner.give({ kind: 'consumed', lane, bytes })
+    if (lane !== 'control') return this.#listener.receiveService(this, lane, data, consumed)
+    let state: 'undecided' | 'decided' | 'finished' = 'undecided'
+    const decide = (rejection?: Rejection) => {
+      if (state !== 'undecided') return
+      state = 'decided'
+      this.#runner.give({ kind: 'verdict', ticket, rejection })
+    }
+    const finish = (rejection?: Rejection) => {
+      decide(rejection)
+      if (state === 'finished') return
+      state = 'finished'
+      consumed()
+    }
+    this.#listener.receive(this, data, viaOf(via), {
+      accept: () => decide(),
+      refuse: finish,
+      finish: () => finish(),
+    })
   }
 
   #secureListener(): SecureLinkListener {

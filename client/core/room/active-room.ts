@@ -1,15 +1,15 @@
-// A room that this client is in: connects its members by links, and brings the application what is sent to all members. The application
+// A room that this client is in: connects its members by links, and passes its events on to the application's view. The application
 // does not see rooms that only features have joined.
 
 import { makeHello } from '../../../protocol/core/crypto/handshake/initiator.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import type { EndReason } from '../../../protocol/core/room-client/types.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import type { BroadcastReport, EndReason } from '../../../protocol/core/room-client/types.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
 import { loadFailed } from '../edge/load-failure.ts'
-import type { RoomStatus, Tab } from '../types.ts'
-import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
+import type { RoomStatus } from '../types.ts'
+import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener } from './room-connection.ts'
 import { roomErrorOf, wrongPasswordError } from './room-error.ts'
 
@@ -24,11 +24,18 @@ export interface RoomOwner extends BroadcastOwner {
 /** The application's side of a room. */
 export interface RoomObserver {
   arrived(member: KnownMember): void
-  departed(member: Tab): void
+  departed(member: KnownMember, departure: Departure): void
+  returned(member: KnownMember): void
+  reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
   /** `error` says why a room closed that we did not leave. */
   stateChanged(state: RoomState, error?: WaypostError): void
+  readonly delivery: {
+    receiveFrame(member: string, payload: Uint8Array): void
+    report(report: BroadcastReport): void
+    end(error: WaypostError): void
+  }
 }
 
 /** How long last messages may take after we left: as long as a handshake over a slow relay. */
@@ -44,7 +51,6 @@ export class ActiveRoom {
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
   #view: RoomObserver | undefined
-  #broadcasts: Promise<Broadcasts> | undefined
   #leaving: Promise<void> | undefined
   /** Calls of `join()` that wait for us to be in the room. */
   #waiting = 0
@@ -136,9 +142,8 @@ export class ActiveRoom {
     const timeout = new Promise<void>((resolve) => {
       timer = setTimeout(resolve, FAREWELL_MS)
     })
-    const broadcasts = this.state === 'joined' && this.#broadcasts?.then((opened) => opened.finish())
     const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
-    await Promise.race([Promise.all([broadcasts, sending, streams]), timeout])
+    await Promise.race([Promise.all([sending, streams]), timeout])
     clearTimeout(timer)
     this.connection.give({ kind: 'leave' })
   }
@@ -149,21 +154,6 @@ export class ActiveRoom {
     return { name, state, peers: members.length, waitingBytes: outgoing.waitingBytes }
   }
 
-  /** Sends bytes to all members, encrypted, as one message to the edge. */
-  async broadcast(bytes: Uint8Array): Promise<void> {
-    ;(await this.openBroadcasts()).send(bytes)
-  }
-
-  openBroadcasts(): Promise<Broadcasts> {
-    this.#broadcasts ??= this.#openBroadcasts()
-    return this.#broadcasts
-  }
-
-  async #openBroadcasts(): Promise<Broadcasts> {
-    const { members } = this // The code hears of members that come or go while it loads.
-    return (await import('./broadcasts.ts')).openBroadcasts(this, members, this.#owner)
-  }
-
   #listener(): RoomListener {
     const { links, dropped } = this.#owner
     return {
@@ -172,38 +162,41 @@ export class ActiveRoom {
         const isLocked =
           this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
         if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
-        this.#become('joined')
         links.roomChanged()
-        if (again) return
-        if (!this.isHidden) links.connectAll(this.members)
+        if (!again && !this.isHidden) links.connectAll(this.members)
+        this.#become('joined')
         this.#entering.resolve()
       },
       interrupted: () => {
-        if (this.state === 'joined') this.#become('reconnecting')
         links.roomChanged()
+        if (this.state === 'joined') this.#become('reconnecting')
+        else for (const member of this.members) this.#view?.reachChanged(member) // The socket broke in the middle of a roster.
       },
       arrived: (member, hello) => {
         const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.relayed(this.connection, hello)
-        void this.#broadcasts?.then((opened) => opened.arrived(member.connectionId))
         this.#view?.arrived(member)
       },
-      departed: (member) => {
+      departed: (member, departure) => {
+        if (departure === 'revoked') links.all.get(member.connectionId)?.closeDirect()
         links.departed(this.connection, member)
-        void this.#broadcasts?.then((opened) => opened.departed(member.connectionId))
-        this.#view?.departed(member)
+        this.#view?.departed(member, departure)
       },
       described: (member) => this.#view?.described(member),
       returned: (member) => {
         links.roomChanged(member.connectionId)
-        void this.#broadcasts?.then((opened) => opened.returned(member))
+        this.#view?.returned(member)
       },
+      reachChanged: (member) => {
+        links.roomChanged(member.connectionId)
+        this.#view?.reachChanged(member)
+      },
+      broadcastReported: (report) => this.#view?.delivery.report(report),
       heard: (as, from, payload) => {
         const { connectionId } = from
         if (as === 'relay') return links.all.get(connectionId)?.relayed(this.connection, payload)
         if (as === 'signal') return links.all.get(connectionId)?.signalled(payload)
-        const bytes = payload.slice()
-        void this.openBroadcasts().then((opened) => opened.receive(connectionId, bytes))
+        this.#view?.delivery.receiveFrame(connectionId, payload.slice())
       },
       dropped,
       ended: (reason, cause, edge) => this.#ended(reason, roomErrorOf(reason, this.name, cause, edge)),
@@ -218,7 +211,7 @@ export class ActiveRoom {
 
   #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
-    void this.#broadcasts?.then((opened) => opened.close())
+    this.#view?.delivery.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
     if (this.#view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)

@@ -23,7 +23,8 @@ import {
   PROOF_WAIT_MS,
   UNPROVEN_BYTES_MAX,
 } from '../../../protocol/core/room-client/limits.ts'
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import type { BroadcastReport } from '../../../protocol/core/room-client/types.ts'
 import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../machine-runner.ts'
@@ -122,10 +123,10 @@ class PasswordFilter implements RoomListener {
     this.#challenge(check)
   }
 
-  departed(member: KnownMember): void {
+  departed(member: KnownMember, departure: Departure): void {
     clearTimeout(this.#checks.get(member)?.retry)
     this.#checks.delete(member)
-    if (this.proven.delete(member)) this.#listener.departed(member)
+    if (this.proven.delete(member)) this.#listener.departed(member, departure)
     this.#decide()
   }
 
@@ -136,6 +137,15 @@ class PasswordFilter implements RoomListener {
   returned(member: KnownMember): void {
     if (this.proven.has(member)) this.#listener.returned(member)
     else this.#challenge(this.#checks.get(member))
+  }
+
+  reachChanged(member: KnownMember): void {
+    if (this.proven.has(member)) this.#listener.reachChanged(member)
+    else this.#decide()
+  }
+
+  broadcastReported(report: BroadcastReport): void {
+    this.#listener.broadcastReported?.(report)
   }
 
   heard(...[as, from, payload]: Heard): void {
@@ -230,7 +240,11 @@ class PasswordFilter implements RoomListener {
     const { machine, name } = this.#room.connection
     if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined') return
     const checks = [...this.#checks.values()]
-    const earlier = new Set(checks.filter(({ isEarlier }) => isEarlier).map(({ state }) => state))
+    const earlier = new Set(
+      checks
+        .filter(({ isEarlier, member }) => isEarlier && member.attendance === 'present')
+        .map(({ state }) => state),
+    )
     if (!isOverdue && (earlier.has('asked') || earlier.has('verifying'))) return
     if (this.#state === 'asking' && earlier.has('different')) return this.#room.fail(wrongPasswordError(name))
     this.#accept()

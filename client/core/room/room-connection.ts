@@ -8,8 +8,9 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
 import { RoomClientMachine } from '../../../protocol/core/room-client/machine.ts'
-import type { KnownMember, Roster } from '../../../protocol/core/room-client/roster.ts'
+import type { Departure, KnownMember, Roster } from '../../../protocol/core/room-client/roster.ts'
 import type {
+  BroadcastReport,
   EndReason,
   RoomClientEffect,
   RoomClientInput,
@@ -27,9 +28,11 @@ export interface RoomListener {
   interrupted(): void
   /** `hello` is the newcomer's first handshake message. */
   arrived(member: KnownMember, hello?: Uint8Array): void
-  departed(member: KnownMember): void
+  departed(member: KnownMember, departure: Departure): void
   described(member: KnownMember): void
   returned(member: KnownMember): void
+  reachChanged(member: KnownMember): void
+  broadcastReported?(report: BroadcastReport): void
   heard(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** With what went wrong before it, if anything did. */
@@ -43,6 +46,7 @@ export interface RoomConnectionOptions {
   readonly edges: Edges
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
+  readonly dropsLostMembers?: boolean
 }
 
 /** The part of a room that a link uses. A circuit through a peer implements it too. */
@@ -69,7 +73,7 @@ export class RoomConnection {
   readonly #endTurn = oncePerMicrotask(() => this.#host.give({ kind: 'endOfTurn' }))
 
   constructor(options: RoomConnectionOptions, listener: RoomListener) {
-    const { edges, name: room, identity, metadata, firstJoinWithinMs } = options
+    const { edges, name: room, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
     this.name = room
     this.network = options.network
     const path = `v1/rooms/${encodeURIComponent(room)}`
@@ -83,6 +87,7 @@ export class RoomConnection {
       metadata,
       random: Math.random,
       firstJoinWithinMs,
+      dropsLostMembers,
     })
     this.#host = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
@@ -138,11 +143,17 @@ export class RoomConnection {
       case 'arrived':
         return this.listener.arrived(effect.member, effect.hello)
       case 'departed':
-        return this.listener.departed(effect.member)
+        return this.listener.departed(effect.member, effect.departure)
       case 'described':
         return this.listener.described(effect.member)
       case 'returned':
         return this.listener.returned(effect.member)
+      case 'reachChanged':
+        return this.listener.reachChanged(effect.member)
+      case 'accepted':
+      case 'skipped':
+      case 'throttled':
+        return this.listener.broadcastReported?.(effect)
       case 'heard':
         return this.listener.heard(effect.as, effect.from, effect.payload)
       case 'drop':
@@ -160,15 +171,7 @@ export class RoomConnection {
     }
   }
 
-  /** With several edges, a member that leaves may only have moved to another one. */
-  setPatience(): void {
-    const { status, named } = this.#options.edges
-    const { edge } = this.#socket
-    if (status !== undefined) this.give({ kind: 'patience', standIn: edge !== named[0] || edge.isDrained })
-  }
-
   #open({ socket, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
-    this.setPatience()
     const hello = this.#hello?.m1 ?? join.hello
     this.#socket.open(socket, joinSubprotocols({ ...join, hello }, pass))
   }

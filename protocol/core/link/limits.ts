@@ -15,7 +15,7 @@ export const LINK_WINDOW_BYTES = 2 * MIB
 export const LINK_OVERHEAD_BYTES = 64
 /** Messages that wait on one link. Above: `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
-/** How long a message can wait for its acknowledgement. After that: `timeout`. */
+/** How long a message that no caller waits for can wait for its acknowledgement. After that it is given up. */
 export const LINK_TTL_MS = 300_000
 /** Shortest time between two acknowledgements of a lane. The first one is sent at once. */
 export const ACK_SPACING_MS = 10
@@ -32,11 +32,11 @@ export const RESEND_MAX_MS = 8_000
  */
 export const DEPARTED_GRACE_MS = 20_000
 /**
- * A message from a peer that the application has not met waits this long for the room's roster to show the peer. Then it is dropped as
- * `stranger`.
+ * A message from a peer that the application has not met waits this long for the room's roster to show the peer. Then it is
+ * rejected.
  */
 export const STRANGER_WAITS_MS = 5_000
-/** An unused link is deleted this long after its peer left. Longer than any message waits, so none is delivered twice. */
+/** An unused link is deleted this long after its peer left, which is longer than any message waits. */
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
 /** A direct path is pinged after this time of silence. */

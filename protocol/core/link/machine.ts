@@ -4,7 +4,7 @@
 // 1. A message is delivered at most once in an epoch, and in the order of its lane.
 // 2. Unacknowledged fragments are kept. They are sent again when the path changes, and after a
 // timeout.
-// 3. Each message is settled exactly once: acknowledged, timed out, or abandoned.
+// 3. Each message is settled exactly once: acknowledged, rejected, timed out, or abandoned.
 // 4. Memory is limited by the window, the largest message, and the host's queue limit.
 // 5. Each wake at `wakeAtMs` changes the state. An idle machine needs no wake.
 
@@ -13,7 +13,7 @@ import type { Machine } from '../machine-interface.ts'
 import type { PathName } from '../path.ts'
 import type { Priority } from '../priority-queue.ts'
 import { encodeInPieces, tryDecode } from '../wire/codec.ts'
-import { LANE } from '../wire/frame-registry.ts'
+import { LANE, type Rejection } from '../wire/frame-registry.ts'
 import type { Lane, LinkAckFrame, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
 import {
   ACK_AFTER_BYTES,
@@ -24,7 +24,7 @@ import {
   STREAMS_ACK_SPACING_MS,
 } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
-import { ReceivingLane, type UnreadBytes } from './receiver.ts'
+import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
@@ -49,6 +49,8 @@ export type LinkInput =
   /** `health` judges the direct path. It comes with the path, because most links of a page have none when they begin. */
   | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
+  /** The host will deliver this message of the lane `control`, unless it gives a rejection. */
+  | { readonly kind: 'verdict'; readonly ticket: Ticket; readonly rejection?: Rejection | undefined }
   /** The application has consumed a message of this size. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
   | { readonly kind: 'abandon' }
@@ -67,6 +69,7 @@ export type LinkEffect =
       readonly lane: Lane
       readonly data: Uint8Array
       readonly via: PathName
+      readonly ticket: Ticket
     }
   | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
   | {
@@ -76,6 +79,9 @@ export type LinkEffect =
       readonly via: PathName
     }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
+  | { readonly kind: 'rejected'; readonly token: number; readonly reason: Rejection }
+  /** `isDirectAlive` has changed. */
+  | { readonly kind: 'directChanged' }
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
   /** The direct path is open but silent, and may need a repair. */
   | { readonly kind: 'directSilent' }
@@ -84,6 +90,23 @@ export type LinkEffect =
   /** The direct path works, for the first time or again. */
   | { readonly kind: 'directHeard' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
+
+/** Identifies a received message. */
+export interface Ticket {
+  readonly epoch: number
+  readonly seq: number
+}
+
+/** How far a link had read the lane `control`. With it, a later link to the same tab recognizes what the peer repeats. */
+export interface ReadPosition extends Acknowledgement {
+  readonly epoch: number
+}
+
+export interface LinkOptions {
+  /** Messages of the lane `control` are acknowledged only after the host's `verdict`. */
+  readonly needsVerdicts?: boolean
+  readonly resumeAt?: ReadPosition | undefined
+}
 
 const LANES = Object.keys(LANE) as readonly Lane[]
 
@@ -94,6 +117,10 @@ interface Receiving {
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #epoch: number
+  readonly #needsVerdicts: boolean
+  /** True if this input delivered a message whose verdict usually follows at once. The acknowledgement waits for that. */
+  #expectsVerdict = false
+  #isDirectAlive = false
   readonly #sending = perLane((lane) => new SendingLane(lane))
   #receiving: Receiving | undefined
   readonly #held = perLane((): UnreadBytes => ({ bytes: 0 }))
@@ -110,8 +137,22 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #effects: LinkEffect[] = []
 
   /** `epoch` must be greater than that of any earlier link of this client to the same peer. */
-  constructor(epoch: number) {
+  constructor(epoch: number, { needsVerdicts = false, resumeAt }: LinkOptions = {}) {
     this.#epoch = epoch
+    this.#needsVerdicts = needsVerdicts
+    if (resumeAt === undefined) return
+    const control = new ReceivingLane(resumeAt, this.#held.control, needsVerdicts)
+    this.#receiving = { epoch: resumeAt.epoch, lanes: { control } }
+  }
+
+  get readPosition(): ReadPosition | undefined {
+    const { epoch = 0, lanes } = this.#receiving ?? {}
+    return lanes?.control && { epoch, ...lanes.control.acknowledgement }
+  }
+
+  /** True while the peer answers on the direct path, whichever path the messages take. */
+  get isDirectAlive(): boolean {
+    return this.#isDirectAlive
   }
 
   get path(): PathName | undefined {
@@ -153,6 +194,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
     this.#effects = []
+    this.#expectsVerdict = false
     this.#receive(input, nowMs)
     this.#settle(nowMs)
     return this.#effects
@@ -184,6 +226,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         if (input.path === 'relay') this.#relayUp = false
         else this.#direct?.closed()
         return
+      case 'verdict':
+        if (input.ticket.epoch !== this.#receiving?.epoch) return
+        this.#receiving.lanes.control?.decide(input.ticket.seq, input.rejection)
+        return this.#owe('control', this.#owed.get('control') ?? this.#path)
       case 'consumed':
         return this.#consumed(input.lane, input.bytes)
       case 'abandon':
@@ -207,7 +253,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       const sending = this.#sending[lane]
       for (const { token } of sending.expire(nowMs)) this.#do({ kind: 'settled', token, outcome: 'timeout' })
       this.#pump(sending, nowMs)
-      this.#acknowledge(lane, nowMs)
+      if (!this.#expectsVerdict) this.#acknowledge(lane, nowMs)
     }
   }
 
@@ -216,6 +262,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const path = this.#direct?.choose(relay) ?? relay
     if (path !== this.#path) this.#do({ kind: 'pathChanged', path })
     this.#path = path
+    const isDirectAlive = this.#direct?.isAlive === true
+    if (isDirectAlive !== this.#isDirectAlive) this.#do({ kind: 'directChanged' })
+    this.#isDirectAlive = isDirectAlive
   }
 
   #pump(sending: SendingLane, nowMs: number): void {
@@ -258,12 +307,17 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (frame.base > frame.seq) return this.#do({ kind: 'drop', reason: 'malformed' })
     const receiving = this.#receivingFor(frame.epoch)
     if (receiving === undefined) return this.#do({ kind: 'drop', reason: 'stale' })
-    const lane = receiving.lanes[frame.lane] ?? new ReceivingLane(frame.base, this.#held[frame.lane])
+    const needsVerdicts = this.#needsVerdicts && frame.lane === 'control'
+    const lane =
+      receiving.lanes[frame.lane] ??
+      new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
     receiving.lanes[frame.lane] = lane
     const { messages, drop } = lane.take(frame)
     if (drop !== undefined) this.#do({ kind: 'drop', reason: drop })
     this.#owe(frame.lane, path)
-    for (const data of messages) this.#do({ kind: 'deliver', lane: frame.lane, data, via: path })
+    this.#expectsVerdict = needsVerdicts && messages.length > 0
+    for (const { data, seq } of messages)
+      this.#do({ kind: 'deliver', lane: frame.lane, data, via: path, ticket: { epoch: frame.epoch, seq } })
   }
 
   /** A higher epoch means that the peer forgot the link and began again. A lower one is late. */
@@ -285,8 +339,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     // Streams measure their own queue, not the path.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
       this.#measured(roundTrip.via, roundTrip.ms)
-    for (const { message, via } of settled) {
-      if (!message.expired) this.#do({ kind: 'settled', token: message.token, outcome: 'acknowledged', via })
+    const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
+    for (const { message, seq, via } of settled) {
+      if (message.expired) continue
+      const { token } = message
+      const reason = rejections.get(seq)
+      this.#do(
+        reason === undefined
+          ? { kind: 'settled', token, outcome: 'acknowledged', via }
+          : { kind: 'rejected', token, reason },
+      )
     }
   }
 
@@ -322,10 +384,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const way = path === 'webrtc' ? this.#direct?.up : this.#relayUp
     const to = way ? path : this.#path
     if (to === undefined) return
-    const { next, windowBytes } = state
+    const { acknowledgement, windowBytes } = state
     this.#advertised[lane] = windowBytes
     // On `bulk`, an acknowledgement would wait behind our own streams.
-    this.#transmit(to, 'control', { kind: 'linkAck', epoch: receiving.epoch, lane, next, windowBytes })
+    this.#transmit(to, 'control', {
+      kind: 'linkAck',
+      epoch: receiving.epoch,
+      lane,
+      ...acknowledgement,
+      windowBytes,
+    })
   }
 
   #transmitAll(path: PathName, frames: readonly LinkDataFrame[], nowMs: number): void {

@@ -57,6 +57,11 @@ export class PathHealth {
     return this.#state.kind !== 'down'
   }
 
+  /** True while the peer answers on this path. */
+  get isAlive(): boolean {
+    return this.#state.kind === 'alive' || this.#state.kind === 'proving'
+  }
+
   /** Undefined while the path is down. */
   get heardAtMs(): number | undefined {
     return this.up ? this.#heardAtMs : undefined

@@ -1,7 +1,11 @@
 // Receives one lane: puts fragments in order, joins them to messages, and drops repeated ones.
+//
+// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not pass a message until the host has said
+// whether the application will get it, and it lists the messages that were rejected.
 
 import type { DropReason } from '../drops.ts'
-import type { LinkDataFrame } from '../wire/frames.ts'
+import type { Rejection } from '../wire/frame-registry.ts'
+import type { LinkDataFrame, RejectedMessage } from '../wire/frames.ts'
 import {
   FRAGMENT_BYTES_MAX,
   LINK_MESSAGE_BYTES_MAX,
@@ -19,7 +23,21 @@ export interface UnreadBytes {
   bytes: number
 }
 
-export type ReceiveResult = { readonly messages: Uint8Array[]; readonly drop?: DropReason }
+/** Rejections in one acknowledgement. Above this, the acknowledgement stops before the next one. */
+const REJECTIONS_MAX = 1_024
+
+export interface ReceivedMessage {
+  readonly data: Uint8Array
+  /** The number of its last fragment. */
+  readonly seq: number
+}
+
+export type ReceiveResult = { readonly messages: ReceivedMessage[]; readonly drop?: DropReason }
+
+export interface Acknowledgement {
+  readonly next: number
+  readonly rejected: readonly RejectedMessage[]
+}
 
 export class ReceivingLane {
   /** Bytes accepted since the last acknowledgement. */
@@ -31,13 +49,30 @@ export class ReceivingLane {
   #pieces: Uint8Array[] = []
   #piecesBytes = 0
 
-  constructor(base: number, held: UnreadBytes) {
-    this.#next = base
+  readonly #needsVerdicts: boolean
+  /** The messages without a verdict, oldest first. */
+  readonly #undecided = new Set<number>()
+  /** Kept until the sender's `base` shows that it has seen them. */
+  #rejected: RejectedMessage[]
+
+  constructor({ next, rejected }: Acknowledgement, held: UnreadBytes, needsVerdicts: boolean) {
+    this.#next = next
+    this.#rejected = [...rejected]
     this.#held = held
+    this.#needsVerdicts = needsVerdicts
   }
 
-  get next(): number {
-    return this.#next
+  get acknowledgement(): Acknowledgement {
+    const [decidedUntil = this.#next] = this.#undecided
+    const rejected = this.#rejected.filter(({ seq }) => seq < decidedUntil).sort((a, b) => a.seq - b.seq)
+    return {
+      next: rejected[REJECTIONS_MAX]?.seq ?? decidedUntil,
+      rejected: rejected.slice(0, REJECTIONS_MAX),
+    }
+  }
+
+  decide(seq: number, reason: Rejection | undefined): void {
+    if (this.#undecided.delete(seq) && reason !== undefined) this.#rejected.push({ seq, reason })
   }
 
   get windowBytes(): number {
@@ -45,21 +80,34 @@ export class ReceivingLane {
   }
 
   take(frame: LinkDataFrame): ReceiveResult {
+    this.#forgetBefore(frame.base)
     if (frame.base > this.#next) this.#skipTo(frame.base)
     if (frame.seq < this.#next || this.#early.has(frame.seq)) return { messages: [], drop: 'duplicate' }
     const ahead = frame.seq - this.#next // The missing fragment is always accepted.
     const full = this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
-    if (full || ahead > AHEAD_MAX) return { messages: [], drop: 'over-window' }
+    // A sender that ignores our rejections must not make the list grow.
+    if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
+      return { messages: [], drop: 'over-window' }
     if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
     this.#early.set(frame.seq, { ...frame, fragment: alone(frame.fragment) })
     this.#earlyBytes += costOf(frame.fragment)
     this.unacknowledgedBytes += frame.fragment.length
-    const messages: Uint8Array[] = []
+    const messages: ReceivedMessage[] = []
     let tooLarge = false
     for (let next = this.#takeEarly(); next !== undefined; next = this.#takeEarly()) {
       if (!this.#append(next, messages)) tooLarge = true
     }
     return tooLarge ? { messages, drop: 'too-large' } : { messages }
+  }
+
+  /** The sender no longer waits for the outcome of anything before `base`. */
+  #forgetBefore(base: number): void {
+    if (this.#rejected.some(({ seq }) => seq < base))
+      this.#rejected = this.#rejected.filter(({ seq }) => seq >= base)
+    for (const seq of this.#undecided) {
+      if (seq >= base) return
+      this.#undecided.delete(seq)
+    }
   }
 
   /** The sender gave up all fragments before `base`. */
@@ -83,25 +131,32 @@ export class ReceivingLane {
   }
 
   /** Returns false if the message became too large. */
-  #append(frame: LinkDataFrame, messages: Uint8Array[]): boolean {
+  #append(frame: LinkDataFrame, messages: ReceivedMessage[]): boolean {
     if (frame.first) {
       this.#pieces = []
       this.#piecesBytes = 0
     } else if (this.#pieces.length === 0) {
-      return true // The rest of a message that was too large, or began before this epoch was known.
+      this.#discard(frame) // The rest of a message that was too large, or began before this epoch was known.
+      return true
     }
     this.#pieces.push(frame.fragment)
     this.#piecesBytes += frame.fragment.length
     if (this.#piecesBytes > LINK_MESSAGE_BYTES_MAX || this.#pieces.length > PIECES_MAX) {
-      this.#pieces = []
+      this.#discard(frame)
       return false
     }
     if (frame.last) {
-      messages.push(joined(this.#pieces, this.#piecesBytes))
+      messages.push({ data: joined(this.#pieces, this.#piecesBytes), seq: frame.seq })
+      if (this.#needsVerdicts) this.#undecided.add(frame.seq)
       this.#held.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
       this.#pieces = []
     }
     return true
+  }
+
+  #discard({ last, seq }: LinkDataFrame): void {
+    this.#pieces = []
+    if (last) this.#rejected.push({ seq, reason: 'invalid' })
   }
 }
 

@@ -51,6 +51,8 @@ const RESEND_FRAGMENTS = 8
 
 export interface Settled {
   readonly message: Message
+  /** The number of its last fragment. */
+  readonly seq: number
   readonly via: PathName
 }
 
@@ -143,7 +145,7 @@ export class SendingLane {
       this.#flyingBytes -= fragment.bytes.length
       progress = true
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
-      if (fragment.last) settled.push({ message: fragment.message, via: fragment.via })
+      if (fragment.last) settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
     }
     if (roundTrip !== undefined) this.#resendMs = patienceFor(roundTrip.ms)
     if (progress) this.#progressed(next, nowMs)

@@ -11,6 +11,8 @@ export const PONG_SUSPECT_MS = 1_200
 /** Reconnecting: a random time between zero and the base, which doubles with each attempt up to the maximum. */
 export const RECONNECT_BASE_MS = 250
 export const RECONNECT_MAX_MS = 15_000
+/** The maximum during the grace period. With longer waits, a client would often be dropped although its network had come back in time. */
+export const RECONNECT_EAGER_MAX_MS = 4_000
 /** The doubling ends after the socket lived this long. So an edge that accepts and drops sockets is not flooded. */
 export const STEADY_MS = 5_000
 /** The edge may choose a ping period between these. */

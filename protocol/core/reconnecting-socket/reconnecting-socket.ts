@@ -6,6 +6,7 @@
 
 import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../crypto/admission/limits.ts'
 import type { Random } from '../machine-interface.ts'
+import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,
@@ -21,6 +22,7 @@ import {
   PONG_SUSPECT_MS,
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
+  RECONNECT_EAGER_MAX_MS,
   RECONNECT_MAX_MS,
   STEADY_MS,
   UNANSWERED_MS,
@@ -64,7 +66,8 @@ export type SocketEffect =
   | { readonly kind: 'obtainPass' }
   /** The edge does not accept this pass. `challenge` is for the next request for one, if the edge gave any. */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
-  | { readonly kind: 'closeSocket'; readonly socket: number }
+  /** `isLeaving` is false if we only replace the socket. */
+  | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
   | { readonly kind: 'sendText'; readonly socket: number; readonly text: string }
   /** The socket is lost. The next attempt is at that time. */
   | { readonly kind: 'interrupted'; readonly retryAtMs: number }
@@ -121,6 +124,8 @@ export class ReconnectingSocket {
   #socket = 0
   #pass = ''
   #attempts = 0
+  /** Until then, our peers are still waiting for us. */
+  #eagerUntilMs = 0
   #giveUpAtMs = NEVER
   /** When the attempt has failed, or the wait is over. */
   #overAtMs = NEVER
@@ -229,15 +234,15 @@ export class ReconnectingSocket {
   }
 
   /** Replaces the socket. */
-  renew(nowMs: number): void {
+  renew(nowMs: number, isLeaving = false): void {
     if (this.#state === 'connecting') this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
-    this.#closeSocket()
+    this.#closeSocket(isLeaving)
     this.#interrupted(nowMs)
   }
 
   /** Ends the machine without a call to `ended`. */
   close(): void {
-    if (this.#matters(this.#socket)) this.#closeSocket()
+    if (this.#matters(this.#socket)) this.#closeSocket(true)
     this.#state = 'ended'
   }
 
@@ -282,7 +287,9 @@ export class ReconnectingSocket {
   #interrupted(nowMs: number): void {
     if (nowMs >= this.#giveUpAtMs) return this.#end('unreachable')
     if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) this.#attempts = 0
-    const capMs = Math.min(RECONNECT_MAX_MS, RECONNECT_BASE_MS * 2 ** this.#attempts++)
+    if (this.#attempts === 0) this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
+    const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
+    const capMs = Math.min(maxMs, RECONNECT_BASE_MS * 2 ** this.#attempts++)
     this.#state = 'waiting'
     this.#overAtMs = nowMs + this.#random() * capMs
     this.#owner.interrupted(nowMs)
@@ -296,8 +303,8 @@ export class ReconnectingSocket {
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_SUSPECT_MS)
   }
 
-  #closeSocket(): void {
-    this.#owner.do({ kind: 'closeSocket', socket: this.#socket })
+  #closeSocket(isLeaving: boolean): void {
+    this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving })
   }
 
   #ping(nowMs: number): void {

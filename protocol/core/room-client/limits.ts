@@ -1,4 +1,4 @@
-// Limits of a client in a room: how long it waits for members, and what it keeps meanwhile.
+// Limits of a client in a room: how long it waits to join, and for the proofs of a password.
 
 /** Default timeout of `join`: two sockets that fail slowly, and a third. */
 export const JOIN_WITHIN_MS = 30_000
@@ -6,17 +6,6 @@ export const JOIN_WITHIN_MS = 30_000
 export const TIMEOUT_MAX_MS = 600_000
 /** The longest wait that a refusal can ask for. */
 export const RETRY_AFTER_MAX_MS = 60_000
-/**
- * After a reconnect, members that are missing in the new roster may still be reconnecting. They count as gone after this time. It is longer
- * than the longest wait between two attempts (15 s).
- */
-export const ROSTER_GRACE_MS = 20_000
-/** After a reconnect, waiting broadcasts are sent when all members are back, or after this time. */
-export const BROADCAST_HOLD_MS = 3_000
-/** After this time without a socket, the room has removed us, and we remove its members. */
-export const ABSENCE_MS = 45_000
-/** Broadcasts kept while reconnecting. Beyond it: `broadcast` throws `queue-full`. */
-export const BROADCAST_QUEUE_MAX = 256
 
 // ---- room passwords -------------------------------------------------------------------------------
 

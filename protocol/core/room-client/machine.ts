@@ -7,14 +7,16 @@
 // 3. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the machine cannot spin.
 
 import type { Machine } from '../machine-interface.ts'
+import { PONG_TIMEOUT_MS } from '../reconnecting-socket/limits.ts'
 import { ReconnectingSocket, type SocketState } from '../reconnecting-socket/reconnecting-socket.ts'
 import { READ_REPORT_BYTES, SWEEP_MS } from '../room/limits.ts'
+import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { framesOf } from '../wire/batch.ts'
 import { equalBytes, WireError } from '../wire/bytes.ts'
 import { encode, relayInPlace, tryDecode } from '../wire/codec.ts'
 import { WIRE_VERSION } from '../wire/frame-registry.ts'
-import type { Frame, JoinFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
-import { ABSENCE_MS, BROADCAST_HOLD_MS, RETRY_AFTER_MAX_MS, ROSTER_GRACE_MS } from './limits.ts'
+import type { Frame, JoinFrame, LeftFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
+import { RETRY_AFTER_MAX_MS } from './limits.ts'
 import { onDuty, windowOf } from './presence-check.ts'
 import { Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
@@ -30,10 +32,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
   #hasJoined = false
-  #graceMs = ROSTER_GRACE_MS
-  #isStandIn = false
   #sweptWindow = 0
-  #broadcastHoldUntilMs = 0
   #unreported = 0
   #effects: RoomClientEffect[] = []
 
@@ -61,16 +60,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   canReach(connectionId: string): boolean {
     const member = this.roster.of(connectionId)
-    return this.state === 'joined' && member !== undefined && member.missingUntilMs === undefined
+    return this.state === 'joined' && member?.attendance === 'present'
   }
 
   get wakeAtMs(): number | undefined {
     if (this.state === 'ended') return undefined
-    const times = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
-    if (this.state === 'joined') {
-      times.push((this.#sweptWindow + 1) * SWEEP_MS, this.outgoing.wakeAtMs())
-      if (this.outgoing.broadcastsHeld) times.push(this.#broadcastHoldUntilMs)
-    }
+    const times: (number | undefined)[] = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
+    if (this.state === 'joined') times.push((this.#sweptWindow + 1) * SWEEP_MS, this.outgoing.wakeAtMs())
     const next = Math.min(...times.filter((time) => time !== undefined))
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
@@ -94,16 +90,18 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.outgoing.push(encode({ kind, address, payload }), true)
       }
       case 'broadcast':
-        return this.outgoing.push(encode({ kind: 'broadcast', address: 0, payload: input.payload }))
+        return this.outgoing.push(encode({ kind: 'broadcast', address: input.token, payload: input.payload }))
       case 'describe':
         this.#metadata = input.metadata
         if (this.state === 'joined')
           this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
         return
-      case 'patience':
-        this.#graceMs = ABSENCE_MS
-        this.#isStandIn = input.standIn
-        return
+      case 'linked':
+        return this.#changed(this.roster.setLinked(input.connectionId, input.isLinked, nowMs))
+      case 'forget':
+        return this.#changed(this.roster.forget(input.connectionId))
+      case 'pageHidden':
+        return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
       case 'endOfTurn':
         return this.#flush(nowMs)
       case 'wake':
@@ -131,7 +129,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #interrupted(nowMs: number): void {
     // The socket may also have broken in the middle of a roster.
-    this.roster.allMissing(nowMs + ABSENCE_MS)
+    this.roster.socketLost(nowMs)
     this.outgoing.socketGone()
   }
 
@@ -153,7 +151,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #ended(reason: EndReason): void {
-    for (const change of this.roster.departAll()) this.#emit(change)
+    this.#changed(
+      this.roster.departAll(reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left'),
+    )
     this.#emit({ kind: 'ended', reason })
   }
 
@@ -190,11 +190,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'joined':
         return this.#memberSeen(frame.member, frame.hello)
       case 'left':
-        return this.#changed(
-          this.#isStandIn
-            ? this.roster.miss(frame.address, nowMs + this.#graceMs)
-            : this.roster.leave(frame.address),
-        )
+        return this.#changed(this.#left(frame, nowMs))
       case 'metadata':
         return this.#changed(this.roster.describe(frame.address, frame.metadata))
       case 'relay':
@@ -204,8 +200,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
         return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
       }
-      case 'undeliverable':
-        return // Links send again. The roster shows whether the member is gone.
+      case 'accepted':
+        return this.#emit(frame)
+      case 'undeliverable': {
+        // Links repeat their own frames, and the roster shows whether the member is gone.
+        const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
+        return member && this.#emit({ kind: 'skipped', member: member.connectionId })
+      }
       case 'access':
         return this.#changed(this.roster.setAccess(frame))
       case 'pass':
@@ -217,6 +218,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
+  }
+
+  #left({ address, reason }: LeftFrame, nowMs: number): readonly RosterChange[] {
+    if (reason === 'closed') return this.roster.leave(address, 'left')
+    if (reason === 'revoked') return this.roster.leave(address, 'revoked')
+    if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
+    // The room notices a silent member later than the member notices the silence. Both should end the grace period at the same time.
+    const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
+    const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
+    return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)
   }
 
   #welcome(welcome: WelcomeFrame): void {
@@ -231,8 +242,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #entered(nowMs: number): void {
     if (this.state !== 'connecting' || this.#lastWelcome === undefined) return
     this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
-    this.roster.expectMissing(nowMs + this.#graceMs)
-    this.#broadcastHoldUntilMs = nowMs + BROADCAST_HOLD_MS
+    this.roster.rosterComplete(nowMs)
     this.#sweptWindow = windowOf(nowMs)
     this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
     this.#hasJoined = true
@@ -258,14 +268,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #pause(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
+    // The dropped message may have held our metadata or a broadcast.
+    if (this.#joinedMetadata !== this.#metadata)
+      this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+    this.#emit({ kind: 'throttled' })
   }
 
   #flush(nowMs: number): void {
     const { socket } = this.#socket
     if (socket === undefined) return
-    // After an edge restarted, broadcasts wait until the other members are back.
-    const held = nowMs < this.#broadcastHoldUntilMs && this.roster.present < this.roster.size
-    this.outgoing.holdBroadcasts(held)
     for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
       this.#emit({ kind: 'sendMessage', socket, message })
       this.#socket.sent(nowMs)

@@ -1,7 +1,17 @@
-// The members of a room as this client knows them. Compares each new roster with the last one.
+// The members of a room as this client knows them. This is the only place that decides when a member is gone, and the grace period of a
+// reconnect is its only deadline.
+//
+// A member is `present` while the edge shows it to us. Otherwise it is missing, in one of two ways:
+//
+// - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
+// - `absent`: the edge has told us that the member lost its socket, or has sent a roster without it.
+//
+// A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
+// `absent` member, because a member without a socket cannot renew its access.
 
 import { WaypostError } from '../errors.ts'
 import { type PeerId, peerIdText } from '../peer-id.ts'
+import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { toBase64url } from '../wire/base64url.ts'
 import { equalBytes } from '../wire/bytes.ts'
 import { DENIED } from '../wire/frame-registry.ts'
@@ -22,24 +32,35 @@ export interface KnownMember {
   address: number
   metadata: Uint8Array
   access?: MemberAccess | undefined
-  /** Set while the member is missing in the newest roster. It departs at this time. */
-  missingUntilMs: number | undefined
-  /** True if a roster showed that it is missing. False if only our socket is lost. */
-  missed: boolean
-  /** True after it or we reconnected. */
-  hasReturned?: true
+  attendance: 'present' | 'unconfirmed' | 'absent'
+  /** When the grace period ends. It has no meaning while the member is present. */
+  graceUntilMs: number
+  /** True while our direct link to the member is alive. */
+  isLinked: boolean
 }
+
+/** `left`: the member or we left on purpose. `timeout`: it did not come back. `revoked`: it or we lost access. */
+export type Departure = 'left' | 'timeout' | 'revoked'
 
 export type RosterChange =
   | { readonly kind: 'arrived'; readonly member: KnownMember }
-  | { readonly kind: 'departed'; readonly member: KnownMember }
+  | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
   | { readonly kind: 'described'; readonly member: KnownMember }
-  /** The member is reachable again, perhaps at another address, or it is not reachable for now (`miss`). */
+  /** The member has a new socket, or we have. It may have another address now. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
+  /** The member lost its socket, or its direct link came up or went down. */
+  | { readonly kind: 'reachChanged'; readonly member: KnownMember }
 
 /** `right` is a bit of `DENIED`. */
 export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
   return ((access?.denied ?? 0) & right) !== 0
+}
+
+const NEVER = Number.POSITIVE_INFINITY
+
+function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
+  const isKeptByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)
+  return attendance === 'present' || isKeptByLink ? NEVER : graceUntilMs
 }
 
 export class Roster {
@@ -90,10 +111,11 @@ export class Roster {
       address: entry.address,
       metadata: entry.metadata.slice(),
       access: this.access.get(connectionId),
-      missingUntilMs: undefined,
-      missed: false,
+      attendance: 'present',
+      graceUntilMs: 0,
+      isLinked: false,
     }
-    const changes = this.leave(entry.address) // Another member had this address before.
+    const changes = this.leave(entry.address, 'timeout') // Another member had this address before.
     this.#byConnection.set(connectionId, member)
     this.#byAddress.set(member.address, member)
     return [...changes, { kind: 'arrived', member }]
@@ -101,28 +123,40 @@ export class Roster {
 
   #seeAgain(known: KnownMember, entry: RosterMember): RosterChange[] {
     this.#vacate(known)
-    const changes = this.leave(entry.address)
+    const changes = this.leave(entry.address, 'timeout')
     known.address = entry.address
-    known.missingUntilMs = undefined
-    known.missed = false
-    known.hasReturned = true
+    known.attendance = 'present'
     this.#byAddress.set(known.address, known)
     return [...changes, { kind: 'returned', member: known }, ...this.describe(known.address, entry.metadata)]
   }
 
-  leave(address: number): RosterChange[] {
+  leave(address: number, departure: Departure): RosterChange[] {
     const member = this.#byAddress.get(address)
-    return member === undefined ? [] : [this.#depart(member)]
+    return member === undefined ? [] : [this.#depart(member, departure)]
   }
 
-  /** The member left, and may come back until then. Meanwhile it cannot be reached. */
+  /** The member lost its socket, and may come back until then. */
   miss(address: number, untilMs: number): RosterChange[] {
     const member = this.#byAddress.get(address)
     if (member === undefined) return []
     this.#vacate(member)
-    member.missingUntilMs = untilMs
-    member.missed = true
-    return [{ kind: 'returned', member }]
+    member.attendance = 'absent'
+    member.graceUntilMs = untilMs
+    return [{ kind: 'reachChanged', member }]
+  }
+
+  /** If only the direct link kept the member, its grace period starts when that link goes down. */
+  setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
+    const member = this.of(connectionId)
+    if (member === undefined || member.isLinked === isLinked) return []
+    if (deadlineOf(member) === NEVER) member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
+    member.isLinked = isLinked
+    return [{ kind: 'reachChanged', member }]
+  }
+
+  forget(connectionId: string): RosterChange[] {
+    const member = this.of(connectionId)
+    return member === undefined || member.attendance === 'present' ? [] : [this.#depart(member, 'left')]
   }
 
   describe(address: number, metadata: Uint8Array): RosterChange[] {
@@ -141,7 +175,7 @@ export class Roster {
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
     const connectionId = toBase64url(session)
     const member = this.of(connectionId)
-    const isSameUser = member?.access?.user === user
+    const isSame = member?.access?.user === user && member.access.denied === denied
     try {
       this.access.set(connectionId, { ...JSON.parse(user), denied, user })
     } catch {
@@ -149,50 +183,50 @@ export class Roster {
     }
     if (member === undefined) return []
     member.access = this.access.get(connectionId)
-    return isSameUser ? [] : [{ kind: 'described', member }]
+    return isSame ? [] : [{ kind: 'described', member }]
   }
 
-  /** The socket is lost. Members depart unless a roster shows them again until then. */
-  allMissing(untilMs: number): void {
+  /** Our socket is lost. Members depart unless a roster shows them again within the grace period. */
+  socketLost(nowMs: number): void {
     this.#byAddress.clear()
-    for (const member of this.#byConnection.values()) member.missingUntilMs ??= untilMs
+    this.#startGrace('present', 'unconfirmed', nowMs)
   }
 
-  /** A new roster is complete. Members that are not in it have this long to come back, unless an earlier roster missed them already. */
-  expectMissing(untilMs: number): void {
-    for (const member of this.#byConnection.values()) {
-      if (member.missingUntilMs === undefined || member.missed) continue
-      member.missingUntilMs = untilMs
-      member.missed = true
+  /** A new roster is complete. Members that are not in it may be reconnecting as we were, so their grace period starts now. */
+  rosterComplete(nowMs: number): void {
+    this.#startGrace('unconfirmed', 'absent', nowMs)
+  }
+
+  #startGrace(from: KnownMember['attendance'], to: KnownMember['attendance'], nowMs: number): void {
+    for (const member of this.members()) {
+      if (member.attendance !== from) continue
+      member.attendance = to
+      member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
     }
   }
 
   departOverdue(nowMs: number): RosterChange[] {
-    const changes: RosterChange[] = []
-    for (const member of [...this.#byConnection.values()]) {
-      if (member.missingUntilMs !== undefined && member.missingUntilMs <= nowMs)
-        changes.push(this.#depart(member))
-    }
-    return changes
+    const overdue = [...this.members()].filter((member) => deadlineOf(member) <= nowMs)
+    return overdue.map((member) => this.#depart(member, 'timeout'))
   }
 
-  departAll(): RosterChange[] {
-    return [...this.#byConnection.values()].map((member) => this.#depart(member))
+  departAll(departure: Departure): RosterChange[] {
+    return [...this.members()].map((member) => this.#depart(member, departure))
   }
 
-  nextOverdueMs(): number | undefined {
-    let next: number | undefined
-    for (const { missingUntilMs } of this.#byConnection.values()) {
-      if (missingUntilMs !== undefined && (next === undefined || missingUntilMs < next)) next = missingUntilMs
-    }
+  /** Infinity if no member is in its grace period. */
+  nextOverdueMs(): number {
+    let next = NEVER
+    if (this.present < this.size)
+      for (const member of this.members()) next = Math.min(next, deadlineOf(member))
     return next
   }
 
-  #depart(member: KnownMember): RosterChange {
+  #depart(member: KnownMember, departure: Departure): RosterChange {
     this.#byConnection.delete(member.connectionId)
     this.access.delete(member.connectionId)
     this.#vacate(member)
-    return { kind: 'departed', member }
+    return { kind: 'departed', member, departure }
   }
 
   #vacate(member: KnownMember): void {

@@ -23,8 +23,6 @@ interface Waiting {
   readonly frame: Uint8Array
   /** The room sends it to all members, and charges for each. */
   readonly fansOut: boolean
-  /** Relayed frames and broadcasts are sent in this order, unless broadcasts are held. */
-  readonly order: number
 }
 
 interface Part {
@@ -38,9 +36,6 @@ interface Part {
 export class SendQueue {
   readonly #urgent = new Queue<Waiting>()
   readonly #relayed = new Queue<Waiting>()
-  readonly #broadcasts = new Queue<Waiting>()
-  #order = 0
-  #held = false
   #bytes = 0
   #relayedCost = 0
   #tokens: Rate = { perSecond: 1, burst: 1 }
@@ -48,15 +43,6 @@ export class SendQueue {
   #tokensPaidUntilMs = FULL
   #bytesPaidUntilMs = FULL
   #notBeforeMs = 0
-
-  get queuedBroadcasts(): number {
-    return this.#broadcasts.length
-  }
-
-  /** True if broadcasts wait only because they are held. */
-  get broadcastsHeld(): boolean {
-    return this.#held && this.#broadcasts.length > 0
-  }
 
   get waitingBytes(): number {
     return this.#bytes
@@ -72,22 +58,15 @@ export class SendQueue {
     const type = frame[0]
     const broadcast = type === FRAME.broadcast
     const fansOut = broadcast || type === FRAME.metadata || type === FRAME.sweep
-    const waiting = { frame, fansOut, order: this.#order++ }
+    const waiting = { frame, fansOut }
     if (urgent) {
       if (fansOut) this.#replaceUrgent(type)
       this.#urgent.push(waiting)
-    } else if (broadcast) {
-      this.#broadcasts.push(waiting)
-    } else if (this.#relayedCost <= WAITING_BYTES_MAX) {
+    } else if (broadcast || this.#relayedCost <= WAITING_BYTES_MAX) {
       this.#relayed.push(waiting)
       this.#relayedCost += costOf(waiting)
     } else return
     this.#bytes += frame.length
-  }
-
-  /** While broadcasts are held, other frames overtake them. */
-  holdBroadcasts(held: boolean): void {
-    this.#held = held
   }
 
   /** The room refused a message as `rate-limited`. */
@@ -95,13 +74,12 @@ export class SendQueue {
     this.#notBeforeMs = Math.max(this.#notBeforeMs, ms)
   }
 
-  /** Keeps only the broadcasts. All other frames were meant for the lost socket. */
+  /** Drops all frames, because they were meant for the lost socket. Their senders repeat what is not acknowledged. */
   socketGone(): void {
     this.#urgent.clear()
     this.#relayed.clear()
     this.#relayedCost = 0
     this.#bytes = 0
-    for (const { frame } of this.#broadcasts) this.#bytes += frame.length
   }
 
   /** Returns the messages that can be sent now. */
@@ -130,7 +108,7 @@ export class SendQueue {
 
   /** True if frames wait only for the rate limit. */
   get #ready(): boolean {
-    return this.#urgent.length + this.#relayed.length + (this.#held ? 0 : this.#broadcasts.length) > 0
+    return this.#urgent.length + this.#relayed.length > 0
   }
 
   /** Returns the frames of the next message. If it has urgent frames, others are added only if the rate limit allows them now. */
@@ -140,16 +118,9 @@ export class SendQueue {
       if (!this.#add(part, waiting, this.#urgent, members)) return part
     }
     const alongAtMs = part.frames.length > 0 ? nowMs : undefined
-    for (let relayed = 0, broadcasts = 0; ; ) {
-      const relay = this.#relayed.at(relayed)
-      const broadcast = this.#held ? undefined : this.#broadcasts.at(broadcasts)
-      const relayIsNext = relay !== undefined && !(broadcast !== undefined && broadcast.order < relay.order)
-      const next = relayIsNext ? relay : broadcast
-      const from = relayIsNext ? this.#relayed : this.#broadcasts
-      if (next === undefined || !this.#add(part, next, from, members, alongAtMs)) return part
-      if (relayIsNext) relayed++
-      else broadcasts++
-    }
+    for (const waiting of this.#relayed)
+      if (!this.#add(part, waiting, this.#relayed, members, alongAtMs)) break
+    return part
   }
 
   /** Returns false if the frame does not fit into the message, or costs too much. */

@@ -15,6 +15,8 @@ export interface RoomClientConfig {
   readonly random: Random
   /** The machine gives up if the first join takes longer. After it, the machine never gives up. */
   readonly firstJoinWithinMs: number
+  /** True: a member that loses its socket departs at once, without a grace period. For features that only look for peers in a room. */
+  readonly dropsLostMembers?: boolean
 }
 
 export type RoomClientInput =
@@ -23,13 +25,15 @@ export type RoomClientInput =
   /** Relays bytes to a member. The machine keeps them, and writes over the `PAYLOAD_AT` bytes before them in their buffer. */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
-  | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
+  /** The room confirms a broadcast with its token, unless that is 0. */
+  | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
-  /**
-   * The client has several edges, so members that are missing may follow later. `standIn`: this edge replaces another one for now, so that
-   * also applies to members that leave it.
-   */
-  | { readonly kind: 'patience'; readonly standIn: boolean }
+  /** Our direct link to the member is alive, or no longer is. */
+  | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
+  /** The member has told us over its link that it left. This counts only while the edge does not show it. */
+  | { readonly kind: 'forget'; readonly connectionId: string }
+  /** The page is being closed or put into the back/forward cache. We leave, and join again if it ever runs again. */
+  | { readonly kind: 'pageHidden' }
   /** The end of a microtask. Frames that were collected can be sent. */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }
@@ -51,10 +55,19 @@ export type RoomClientEffect =
       readonly from: KnownMember
       readonly payload: Uint8Array
     }
+  | BroadcastReport
   | { readonly kind: 'drop'; readonly reason: DropReason }
   /** The edge blocks this peer for this time. 0: until an administrator ends it. `ended` follows. */
   | { readonly kind: 'blocked'; readonly retryAfterMs: number }
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
+
+/** What the room says about our broadcasts. */
+export type BroadcastReport =
+  | { readonly kind: 'accepted'; readonly token: number }
+  /** The member reads too slowly, so the room may not have sent it our frames. */
+  | { readonly kind: 'skipped'; readonly member: string }
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  | { readonly kind: 'throttled' }
 
 export type EndReason = 'left' | SocketEnd

@@ -65,7 +65,7 @@ export type RoomInput =
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
   | { readonly kind: 'text'; readonly from: Member; readonly length: number }
-  /** A member's socket closed. `clean` is false if the connection broke. */
+  /** A member's socket closed. `clean` is false if the connection broke, or if the client is reconnecting. */
   | { readonly kind: 'disconnect'; readonly member: Member; readonly clean: boolean }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: Member }
@@ -141,7 +141,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
       case 'close':
-        this.#remove(input.member, 'expelled', { code: input.code, retryAfterMs: input.retryAfterMs })
+        this.#remove(input.member, 'revoked', { code: input.code, retryAfterMs: input.retryAfterMs })
         break
     }
     return this.#effects
@@ -306,8 +306,18 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #broadcast(from: Member, bytes: Uint8Array): void {
     if (bytes.length < PAYLOAD_AT) return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
+    const token = readAddress(bytes)
     writeAddress(bytes, from.address)
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
+    if (token === 0) return
+    this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
+    // The host skips slow readers. The margin covers the other frames of this message, which it has not counted yet.
+    for (const member of this.#members.all()) {
+      if (member === from || this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX)
+        continue
+      const frame = encode({ kind: 'undeliverable', address: member.address, reason: 'slow' })
+      this.#emit({ kind: 'send', to: from, frame })
+    }
   }
 
   #announceMetadata(member: Member): void {

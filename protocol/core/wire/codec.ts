@@ -12,10 +12,11 @@ import {
   PAYLOAD_AT,
   PEER_BYTES,
   REFUSAL,
+  REJECTION,
   SESSION_BYTES,
   UNDELIVERABLE,
 } from './frame-registry.ts'
-import type { Frame, LinkDataFrame, RosterMember } from './frames.ts'
+import type { Frame, LinkDataFrame, RejectedMessage, RosterMember } from './frames.ts'
 
 interface Type<Value> {
   write(value: Value, to: Writer): unknown
@@ -172,6 +173,7 @@ const member = record<RosterMember>({
   session: bytes(SESSION_BYTES),
   metadata: sized(rest),
 })
+const rejected = record<RejectedMessage>({ seq: u32, reason: code(REJECTION) })
 const carried = { address: u32, payload: rest }
 const description = { connection: u32, round: u32, sdp: text }
 
@@ -214,8 +216,9 @@ const FIELDS: FrameFields = {
   relay: carried,
   broadcast: carried,
   signal: carried,
+  accepted: { token: u32 },
   undeliverable: { address: u32, reason: code(UNDELIVERABLE) },
-  linkAck: { epoch: u32, lane: code(LANE), next: u32, windowBytes: u32 },
+  linkAck: { epoch: u32, lane: code(LANE), next: u32, windowBytes: u32, rejected: list(rejected) },
   linkDatagram: { data: rest },
   linkPing: { token: u32 },
   linkPong: { token: u32 },

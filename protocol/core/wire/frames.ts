@@ -1,6 +1,13 @@
 // The frames as types, for `encode` and `decode`. frame-registry.ts has their layouts.
 
-import type { DeclineReason, Lane, LeftReason, RefusalCode, UndeliverableReason } from './frame-registry.ts'
+import type {
+  DeclineReason,
+  Lane,
+  LeftReason,
+  RefusalCode,
+  Rejection,
+  UndeliverableReason,
+} from './frame-registry.ts'
 
 export type { Lane }
 
@@ -95,6 +102,10 @@ export interface CarriedFrame<Kind extends 'relay' | 'broadcast' | 'signal'> {
   readonly address: number
   readonly payload: Uint8Array
 }
+export interface AcceptedFrame {
+  readonly kind: 'accepted'
+  readonly token: number
+}
 export interface UndeliverableFrame {
   readonly kind: 'undeliverable'
   readonly address: number
@@ -118,6 +129,12 @@ export interface LinkAckFrame {
   readonly lane: Lane
   readonly next: number
   readonly windowBytes: number
+  /** The messages before `next` that the receiver will not deliver, each by the seq of its last fragment. */
+  readonly rejected: readonly RejectedMessage[]
+}
+export interface RejectedMessage {
+  readonly seq: number
+  readonly reason: Rejection
 }
 export interface LinkDatagramFrame {
   readonly kind: 'linkDatagram'
@@ -160,6 +177,7 @@ export type RoomFrame =
   | CarriedFrame<'relay'>
   | CarriedFrame<'broadcast'>
   | CarriedFrame<'signal'>
+  | AcceptedFrame
   | UndeliverableFrame
 export type LinkFrame =
   | LinkDataFrame

@@ -162,7 +162,7 @@ describe('message', () => {
     expect(heard).toBe(60)
   }, 30_000)
 
-  it('message: is dropped if it does not match the schema of its channel', async () => {
+  it('message: is rejected if it does not match the schema of its channel', async () => {
     const { ada, bob, clients } = await pair()
     const schema = {
       '~standard': {
@@ -173,7 +173,7 @@ describe('message', () => {
     }
     const heard: string[] = []
     bob.channel('chat', { schema }).on('message', (text) => heard.push(text))
-    await ada.channel('chat').send({ text: 'hello' })
+    await expect(ada.channel('chat').send({ text: 'hello' })).rejects.toMatchObject({ code: 'declined' })
     await ada.channel('chat').send(' hello ')
     await expect.poll(() => heard).toEqual(['hello'])
     expect(clients[1].status().report).toMatchObject({ drops: { malformed: 1 } })

@@ -130,7 +130,9 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf(waypost.join(name, { password, timeoutMs: 4_000 }))).toBe('timeout')
   })
 
-  it('password: a link through another room carries nothing of the protected room', async () => {
+  it('password: a link through another room carries nothing of the protected room', {
+    tags: ['slow'],
+  }, async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
@@ -140,7 +142,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await attackers.at(-1)!.next('roster')
     const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
     const inboxes = [inboxOf(room), inboxOf(evesRoom)]
-    await evesRoom.channel('chat').send('forged', { to: ada.id })
+    expect(await codeOf(evesRoom.channel('chat').send('forged', { to: ada.id }))).toBe('peer-unreachable')
     await room.channel('chat').send('secret')
     rooms[0]!.channel('ping').on('message', () => 'pong')
     await rooms[1]!.channel('ping').request('', { to: ada.id })
@@ -205,12 +207,11 @@ it('a peer that only a feature met delivers no message, broadcast or stream to t
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
   await hostOf(ada, 'test').joinRoom(name).wait()
   await eve.join(name)
-  await eve.channel('chat').send('hello', { to: ada.id })
+  expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
-  await clientOf(eve)
-    .rooms.get(name)!
-    .broadcast(encodeCbor(['', 'chat'], 'message'))
-  await drops(ada, 'stranger').toBe(2)
+  const message = encodeCbor(['', 'chat', new Uint8Array(16), 'hello'], 'message')
+  await (await clientOf(eve).views.get(name)!.delivery.openBroadcasts())!.send(message, 0)
+  await drops(ada, 'wrong-room').toBeGreaterThan(0)
   expect(await codeOf(eve.channel('chat').open({ to: ada.id }))).toBe('declined')
   expect(inbox).toEqual([])
 })
@@ -222,9 +223,11 @@ it('a message that arrives just before the application meets its sender is deliv
   await hostOf(ada, 'test').joinRoom(name).wait()
   await bob.join(name)
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
-  await Promise.all([send('early'), send('x'.repeat(70_000))])
+  const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]
+  await drops(ada, 'stranger').toBe(1)
   expect(inbox).toEqual([])
   await ada.join(name)
+  expect(await Promise.all(sending)).toEqual(['none', 'declined'])
   await send('later')
   await expect.poll(() => inbox).toEqual(['early', 'later'])
 })

@@ -152,7 +152,7 @@ describe('room', () => {
 })
 
 describe('blocked peer', () => {
-  it('blocked peer: disappears from the room, and its messages are dropped until it is unblocked', async () => {
+  it('blocked peer: disappears from the room, and its messages are rejected until it is unblocked', async () => {
     const { ada, bob, clients } = await pair()
     const [waypost, other] = clients as [Waypost, Waypost]
     const heard: unknown[] = []
@@ -161,7 +161,7 @@ describe('blocked peer', () => {
     for (const event of ['join', 'leave'] as const) ada.on(event, () => events.push(event))
     await waypost.block(other.id)
     expect([ada.peers, events]).toEqual([[], ['leave']])
-    await bob.channel('chat').send('you do not hear this')
+    await expect(bob.channel('chat').send('you do not hear this')).rejects.toMatchObject({ code: 'declined' })
     await waypost.block(other.id, false)
     await expect.poll(() => ada.peers[0]?.presence.name).toBe('Bob')
     await bob.channel('chat').send('hello')

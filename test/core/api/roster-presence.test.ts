@@ -42,6 +42,7 @@ class Member {
   constructor(name: string, edge: Edge) {
     this.name = name
     this.presence = new RosterPresence(suite, tabOf(name), {
+      isMember: () => true,
       get isFirst() {
         return [...edge.members.keys()].sort()[0] === name
       },

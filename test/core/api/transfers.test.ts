@@ -31,7 +31,7 @@ class Pair {
   readonly bob: LinkStreams = this.#host(false, () => this.ada)
   readonly #owner = {
     room: 'room',
-    everyone: [BOB],
+    audience: () => [BOB],
     tabOf: () => BOB,
     checkRight: () => {},
     openStream: async () => this.ada.open('channel'),

@@ -17,7 +17,9 @@ async function useTypes(waypost: Waypost): Promise<void> {
   const room = await waypost.join<Person>('lobby', { presence: { name: 'Ada' } })
   room.updatePresence({ cursor: { x: 1, y: 1 } })
   expectTypeOf(room.updatePresence).parameter(0).toEqualTypeOf<Partial<Person>>()
-  expectTypeOf(room.on).parameter(0).toEqualTypeOf<'join' | 'leave' | 'update' | 'media' | 'state'>()
+  expectTypeOf(room.on)
+    .parameter(0)
+    .toEqualTypeOf<'join' | 'leave' | 'update' | 'missed' | 'media' | 'state'>()
 
   const cursors = room.channel<Cursor>('cursor')
   await cursors.send({ x: 1, y: 2 })

@@ -28,7 +28,15 @@ const DATA: LinkDataFrame = {
   base: 0,
   fragment: new Uint8Array(),
 }
-const ACK: LinkAckFrame = { kind: 'linkAck', epoch: 1, lane: 'control', next: 0, windowBytes: MIB }
+const newLane = () => new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 }, false)
+const ACK: LinkAckFrame = {
+  kind: 'linkAck',
+  epoch: 1,
+  lane: 'control',
+  next: 0,
+  windowBytes: MIB,
+  rejected: [],
+}
 
 class Victim {
   readonly machine = new LinkMachine(1)
@@ -84,7 +92,7 @@ describe('forged acknowledgement', () => {
 describe('forged data', () => {
   it('forged data: endless fragments are dropped at the size limit of a message, and counted once', () => {
     for (const size of [FRAGMENT_BYTES_MAX, 1, 0]) {
-      const lane = new ReceivingLane(0, { bytes: 0 })
+      const lane = newLane()
       let dropped = 0
       for (let seq = 0; seq < 3_000; seq++) {
         const fragment = new Uint8Array(size)
@@ -99,7 +107,7 @@ describe('forged data', () => {
   })
 
   it('forged data: repeated fragments are dropped and counted, and use no window', () => {
-    const lane = new ReceivingLane(0, { bytes: 0 })
+    const lane = newLane()
     expect(lane.take({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
     const { windowBytes } = lane
     for (let n = 0; n < 1_000; n++) {
@@ -118,7 +126,7 @@ describe('forged data', () => {
   })
 
   it('forged data: fragments after a gap are kept only up to a window', () => {
-    const lane = new ReceivingLane(0, { bytes: 0 })
+    const lane = newLane()
     let kept = 0
     for (let seq = 1; seq < 70_000; seq++) {
       const { drop } = lane.take({ ...DATA, seq, fragment: new Uint8Array(1) })
@@ -130,10 +138,10 @@ describe('forged data', () => {
 
   it('forged data: small parts of large frames do not keep the frames in memory', () => {
     const message = new Uint8Array(64 * KIB)
-    const lane = new ReceivingLane(0, { bytes: 0 })
+    const lane = newLane()
     lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
     const { messages } = lane.take({ ...DATA, fragment: message.subarray(10, 20) })
-    for (const data of messages) expect(data.buffer.byteLength).toBeLessThan(KIB)
+    for (const { data } of messages) expect(data.buffer.byteLength).toBeLessThan(KIB)
   })
 
   it('forged data: a new epoch gets no new window', () => {
@@ -158,9 +166,11 @@ describe('forged data', () => {
   })
 
   it('forged data: wrong first and last marks do not join two messages', () => {
-    const lane = new ReceivingLane(0, { bytes: 0 })
+    const lane = newLane()
     const take = (seq: number, first: boolean, last: boolean) =>
-      lane.take({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) }).messages.map((data) => [...data])
+      lane
+        .take({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) })
+        .messages.map(({ data }) => [...data])
     expect(take(0, false, true)).toEqual([]) // no beginning
     expect(take(1, true, false)).toEqual([])
     expect(take(2, true, false)).toEqual([]) // begins again
@@ -207,7 +217,7 @@ describe('random frames', () => {
           next: fc.oneof(fc.integer({ min: 0, max: 40 }), fc.constant(0xffff_ffff)),
           windowBytes: fc.constantFrom(0, 1, MIB, 0xffff_ffff),
         })
-        .map((fields) => encode({ kind: 'linkAck', ...fields })),
+        .map((fields) => encode({ kind: 'linkAck', rejected: [], ...fields })),
       afterMs: fc.constantFrom(0, 5),
     }),
   )

@@ -8,7 +8,7 @@ import {
   RECONNECT_MAX_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { KEEP_ALIVE_MS, READ_REPORT_BYTES } from '../../../protocol/core/room/limits.ts'
-import { ABSENCE_MS, ROSTER_GRACE_MS } from '../../../protocol/core/room-client/limits.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../reconnecting-socket/fake-edge.ts'
@@ -16,7 +16,7 @@ import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'
 
 const joined = (...others: number[]) => new Scene().starts().welcomes(...others.map((peer) => member(peer)))
 const broadcast = (scene: Scene, text: string) =>
-  scene.give({ kind: 'broadcast', payload: new TextEncoder().encode(text) })
+  scene.give({ kind: 'broadcast', token: 0, payload: new TextEncoder().encode(text) })
 const HOUR_MS = 3_600_000
 
 describe('join', () => {
@@ -103,10 +103,10 @@ describe('join', () => {
 })
 
 describe('reconnect', () => {
-  it('reconnect: waits a random time, up to a limit that doubles to its maximum', () => {
+  it('reconnect: waits a random time, up to a limit that doubles and stays low during the grace period', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts().welcomes()
     const waitsMs: number[] = []
-    for (let i = 0; i < 9; i++) {
+    for (let i = 0; i < 14; i++) {
       scene.closes()
       const fromMs = scene.nowMs
       while (scene.machine.state === 'waiting') scene.after(1)
@@ -117,8 +117,7 @@ describe('reconnect', () => {
       500,
       1_000,
       2_000,
-      4_000,
-      8_000,
+      ...Array(7).fill(4_000),
       ...Array(3).fill(RECONNECT_MAX_MS),
     ])
   })
@@ -205,7 +204,7 @@ describe('roster', () => {
 
   it('roster: after a reconnect, removes members that do not return within the grace period', () => {
     const scene = joined(1, 2).closes().after(RECONNECT_BASE_MS).welcomes(member(2))
-    scene.after(ROSTER_GRACE_MS - 1_000)
+    scene.after(RECONNECT_GRACE_MS - 1_000)
     expect(scene.told).not.toContain('departed 1.1')
     scene.after(1_000)
     expect(scene.told.at(-1)).toBe('departed 1.1')
@@ -219,7 +218,7 @@ describe('roster', () => {
 
   it('roster: another reconnect does not extend the grace period', () => {
     const scene = joined(1)
-    for (let passedMs = 0; passedMs <= ROSTER_GRACE_MS; passedMs += 5_000)
+    for (let passedMs = 0; passedMs <= RECONNECT_GRACE_MS; passedMs += 5_000)
       scene
         .closes()
         .after(RECONNECT_BASE_MS * 8)
@@ -228,10 +227,10 @@ describe('roster', () => {
     expect(scene.told).toContain('departed 1.1')
   })
 
-  it('roster: stays without a socket until the room has forgotten this client', () => {
+  it('roster: keeps its members for the grace period while our own socket is lost', () => {
     const scene = joined(1)
       .closes()
-      .after(ABSENCE_MS - 1)
+      .after(RECONNECT_GRACE_MS - 1)
     expect(scene.told).not.toContain('departed 1.1')
     scene.after(1)
     expect(scene.told).toContain('departed 1.1')
@@ -241,8 +240,50 @@ describe('roster', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.says(WELCOME, { kind: 'roster', last: false, members: [member(1), member(2)] }).closes()
     scene.after(1_000).welcomes()
-    scene.after(ROSTER_GRACE_MS)
+    scene.after(RECONNECT_GRACE_MS)
     expect(scene.here.size).toBe(0)
+  })
+
+  it.each(['lost', 'expelled'] as const)(
+    'roster: keeps a member that left as %s for the grace period',
+    (reason) => {
+      const scene = joined(1).says({ kind: 'left', address: member(1).address, reason })
+      expect(scene.after(RECONNECT_GRACE_MS - 1).here.size).toBe(1)
+      expect(scene.after(1).here.size).toBe(0)
+    },
+  )
+
+  it('roster: ends the grace period of a silent member when that member ends its own', () => {
+    const scene = joined(1).says({ kind: 'left', address: member(1).address, reason: 'vanished' })
+    const noticedEarlierMs = WELCOME.presenceTimeoutMs - (KEEP_ALIVE_MS + PONG_TIMEOUT_MS)
+    expect(scene.after(RECONNECT_GRACE_MS - noticedEarlierMs - 1).here.size).toBe(1)
+    expect(scene.after(1).here.size).toBe(0)
+  })
+
+  it('roster: keeps a member while its direct link is alive, and for the grace period after that', () => {
+    const connectionId = toBase64url(member(1).session)
+    const scene = joined(1).give({ kind: 'linked', connectionId, isLinked: true })
+    scene.says({ kind: 'left', address: member(1).address, reason: 'lost' }).after(HOUR_MS)
+    scene.give({ kind: 'linked', connectionId, isLinked: false })
+    expect(scene.after(RECONNECT_GRACE_MS - 1).here.size).toBe(1)
+    expect(scene.after(1).here.size).toBe(0)
+  })
+
+  it('roster: removes a member at once if its access is revoked, even with a direct link', () => {
+    const scene = joined(1).give({
+      kind: 'linked',
+      connectionId: toBase64url(member(1).session),
+      isLinked: true,
+    })
+    expect(scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size).toBe(0)
+  })
+
+  it('roster: on a closed edge, a direct link does not keep a member that cannot renew its access', () => {
+    const { session, address } = member(1)
+    const scene = joined().says({ kind: 'access', session, denied: 0, user: '{}' }, joins(member(1)))
+    scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
+    scene.says({ kind: 'left', address, reason: 'lost' })
+    expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
   })
 
   it('roster: has two entries for two tabs of a peer', () => {
@@ -300,15 +341,6 @@ describe('sent frames', () => {
     scene.give({ kind: 'leave' })
     expect(scene.sent('broadcast').length).toBe(1)
     expect(scene.told.slice(-2)).toEqual(['departed 1.1', 'ended left'])
-  })
-
-  it('broadcast: waits briefly after a reconnect for members that are still returning', () => {
-    const scene = joined(1).closes().after(RECONNECT_BASE_MS)
-    broadcast(scene, 'hello')
-    scene.welcomes().give({ kind: 'endOfTurn' })
-    expect(scene.sent('broadcast').length).toBe(0)
-    scene.says(joins(member(1))).after(1)
-    expect(scene.sent('broadcast').length).toBe(1)
   })
 
   it('relayed frame: is dropped if its recipient is missing', () => {

@@ -4,7 +4,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ROSTER_GRACE_MS } from '../../../protocol/core/room-client/limits.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
@@ -115,7 +115,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.uint8Array({ maxLength: 9 }).map(
       (payload): Step =>
         (scene) =>
-          scene.give({ kind: 'broadcast', payload }),
+          scene.give({ kind: 'broadcast', token: 0, payload }),
     ),
   },
   { weight: 2, arbitrary: fc.constant<Step>((scene) => scene.give({ kind: 'endOfTurn' })) },
@@ -176,7 +176,7 @@ describe('client in a room', () => {
         scene.closes()
         for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) scene.after(200)
         if (scene.machine.state === 'ended') return // The edge refused the client finally, or the client gave up before its first join.
-        scene.says(WELCOME, { kind: 'roster', last: true, members: roster }).after(ROSTER_GRACE_MS)
+        scene.says(WELCOME, { kind: 'roster', last: true, members: roster }).after(RECONNECT_GRACE_MS)
         expect([...scene.here].sort()).toEqual(roster.map(({ session }) => toBase64url(session)).sort())
         expect(scene.machine.state).toBe('joined')
         expect(

@@ -191,25 +191,13 @@ describe('waiting frames', () => {
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([b, r, r, b, r, r, b, r, r])
   })
 
-  it('relayed frames: overtake broadcasts that are held', () => {
-    const outgoing = allowed()
-    outgoing.push(broadcast(1))
-    outgoing.push(relay(1))
-    outgoing.holdBroadcasts(true)
-    expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.relay])
-    expect([outgoing.broadcastsHeld, outgoing.wakeAtMs()]).toEqual([true, undefined])
-    outgoing.holdBroadcasts(false)
-    expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.broadcast])
-  })
-
-  it('waiting frames: are dropped when the socket is lost, except broadcasts', () => {
+  it('waiting frames: are dropped when the socket is lost', () => {
     const outgoing = allowed()
     outgoing.push(relay(10))
     outgoing.push(SWEEP, true)
     outgoing.push(broadcast(10))
     outgoing.socketGone()
-    expect(outgoing.queuedBroadcasts).toBe(1)
-    expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.broadcast])
+    expect(outgoing.take(2, START_MS)).toEqual([])
     expect(outgoing.waitingBytes).toBe(0)
   })
 

@@ -107,7 +107,7 @@ describe('disconnected members', () => {
     }
   })
 
-  it.each([5_000, 10_000, 20_000, 30_000])(
+  it.each([5_000, 10_000, 20_000, 24_000])(
     'edge away for %i ms: members that are still returning do not leave for the others',
     (awayMs) => {
       const town = gathered(`away ${awayMs}`, 30)

@@ -8,6 +8,7 @@ import {
   type FrameKind,
   LEFT,
   REFUSAL,
+  REJECTION,
   UNDELIVERABLE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame, RosterMember } from '../../../protocol/core/wire/frames.ts'
@@ -87,6 +88,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   access: frame<'access'>({ kind: kind('access'), session: exactly(16), denied: u8, user: text }),
   relay: frame<'relay'>({ kind: kind('relay'), address: u32, payload: bytes }),
   broadcast: frame<'broadcast'>({ kind: kind('broadcast'), address: u32, payload: bytes }),
+  accepted: frame<'accepted'>({ kind: kind('accepted'), token: u32 }),
   undeliverable: frame<'undeliverable'>({
     kind: kind('undeliverable'),
     address: u32,
@@ -109,6 +111,9 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     lane: fc.constantFrom('control', 'streams', 'service'),
     next: u32,
     windowBytes: u32,
+    rejected: fc.array(fc.record({ seq: u32, reason: oneOf(REJECTION) }, { noNullPrototype: true }), {
+      maxLength: 3,
+    }),
   }),
   linkDatagram: frame<'linkDatagram'>({ kind: kind('linkDatagram'), data: bytes }),
   linkPing: frame<'linkPing'>({ kind: kind('linkPing'), token: u32 }),

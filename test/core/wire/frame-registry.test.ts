@@ -9,6 +9,7 @@ import {
   LEFT,
   PAYLOAD_AT,
   REFUSAL,
+  REJECTION,
   UNDELIVERABLE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { describeNumbers } from './number-tables.ts'
@@ -32,6 +33,7 @@ const FRAMES_EVER = {
   33: 'broadcast',
   34: 'undeliverable',
   35: 'signal',
+  36: 'accepted',
   48: 'linkData',
   49: 'linkAck',
   50: 'linkDatagram',
@@ -68,7 +70,8 @@ const CODES_EVER = {
     21: 'not-allowed',
     22: 'lease-ended',
   },
-  left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled' },
+  left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled', 5: 'revoked' },
+  rejection: { 1: 'not-in-room', 2: 'not-allowed', 3: 'invalid', 4: 'overloaded', 5: 'unwanted' },
   undeliverable: { 1: 'gone', 2: 'slow' },
   decline: { 1: 'relay-only', 2: 'no-webrtc', 3: 'too-many' },
 } as const
@@ -78,6 +81,7 @@ const TABLES = [
   ['refusals', REFUSAL, CODES_EVER.refusal],
   ['reasons for leaving', LEFT, CODES_EVER.left],
   ['reasons for not delivering', UNDELIVERABLE, CODES_EVER.undeliverable],
+  ['reasons to reject a message', REJECTION, CODES_EVER.rejection],
   ['reasons to decline', DECLINE, CODES_EVER.decline],
 ] as const
 

@@ -12,7 +12,7 @@ import {
   TUNNELS_HELD_MAX,
 } from '../../../protocol/core/tunnel/limits.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
-import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 
 const NORMAL = 1000
 /** A comment, which clients ignore. */
@@ -65,7 +65,8 @@ export class Tunnel {
     let hasPinged = false
     for (const line of this.#posted.push(text)) {
       const event = decodeEvent(line)
-      if (event === undefined || !('message' in event)) return this.#close(BROKEN)
+      if (event === undefined || !('message' in event))
+        return this.#close(BROKEN, event !== undefined && 'code' in event && event.code === NORMAL)
       // The platform answers pings, so no rate limit of an object sees them.
       if (event.message === KEEP_ALIVE_PING && hasPinged) continue
       hasPinged ||= event.message === KEEP_ALIVE_PING
@@ -112,14 +113,15 @@ export class Tunnel {
     controller.enqueue(utf8(text))
   }
 
-  #close(event: { readonly code: number; readonly reason: string }): void {
+  /** Unless the client has said that it is leaving, a room should wait for it to reconnect. */
+  #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
     if (this.#state === 'open') this.#write(event)
     this.#state = 'closed'
     this.#posted.clear()
     this.#account()
     this.#wakeReader()
     for (const socket of [this.#socket, this.#inbox])
-      if (socket?.readyState === WebSocket.OPEN) socket.close(NORMAL)
+      if (socket?.readyState === WebSocket.OPEN) socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
   }
 
   /** If the isolate holds too much, evicts the tunnels that have been behind for the longest time. */

@@ -1,0 +1,415 @@
+// Runs the outbox and the inbox of one room (protocol/core/room-delivery/README.md), and connects them to the links, to broadcast
+// encryption and to the promises that senders wait for.
+
+import { WaypostError } from '../../../protocol/core/errors.ts'
+import type { Reach } from '../../../protocol/core/membership/machine.ts'
+import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import type { BroadcastReport } from '../../../protocol/core/room-client/types.ts'
+import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room-delivery/inbox.ts'
+import {
+  encodeRepair,
+  isRepairRequest,
+  isStatus,
+  type RepairRequest,
+  type Status,
+  type StreamStatus,
+} from '../../../protocol/core/room-delivery/messages.ts'
+import {
+  type LinkMessage,
+  type LinkOutcome,
+  type OutboxEffect,
+  type OutboxInput,
+  RoomOutbox,
+  type SendOutcome,
+  UNCONFIRMED_MAX,
+} from '../../../protocol/core/room-delivery/outbox.ts'
+import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import { decodeMessage, type ReceivedMessage, UNACKNOWLEDGED } from '../api/channel-owner.ts'
+import type { Via } from '../api/types.ts'
+import { loadPersistently } from '../lazy-code.ts'
+import type { LinkSendOptions } from '../link/peer-link.ts'
+import { MachineRunner, nowMs, setAlarm } from '../machine-runner.ts'
+import type { Tab } from '../types.ts'
+import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
+import type { RoomConnection } from './room-connection.ts'
+
+/** Rooms whose message numbers we remember after leaving them. */
+const FORMER_ROOMS_MAX = 16
+
+export interface DeliveryClient extends BroadcastOwner {
+  readonly formerRooms: FormerRooms
+}
+
+interface DeliveryListener {
+  /** A frame was decrypted. */
+  receive(message: ReceivedMessage): void
+  /** The message is the next of its sender. */
+  deliver(message: ReceivedMessage): void
+  missed(member: string): void
+}
+
+type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
+
+interface PendingSend {
+  readonly options: TimedOptions
+  readonly resolve: (via: Via) => void
+  readonly reject: (error: unknown) => void
+  /** Why the last link copy failed. */
+  error?: WaypostError
+}
+
+interface RoomNumbers {
+  readonly counts: readonly number[]
+  readonly inbox: RoomInbox<ReceivedMessage>
+}
+
+/** Members may not notice that we left and joined again, so the numbers in both directions continue where they were. */
+export class FormerRooms {
+  readonly #rooms = new Map<string, RoomNumbers>()
+  /** At least the highest number in any room that is forgotten. */
+  #floor = 0
+
+  take(room: string): RoomNumbers {
+    const numbers = this.#rooms.get(room) ?? {
+      counts: PRIORITIES.map(() => this.#floor),
+      inbox: new RoomInbox(),
+    }
+    this.#rooms.delete(room)
+    return numbers
+  }
+
+  keep(room: string, numbers: RoomNumbers): void {
+    this.#rooms.set(room, numbers)
+    for (const [oldest, { counts }] of this.#rooms) {
+      if (this.#rooms.size <= FORMER_ROOMS_MAX) return
+      this.#rooms.delete(oldest)
+      this.#floor = Math.max(this.#floor, ...counts)
+    }
+  }
+}
+
+export class RoomDelivery {
+  readonly #connection: RoomConnection
+  readonly #client: DeliveryClient
+  readonly #listener: DeliveryListener
+  readonly #numbers: RoomNumbers
+  readonly #outbox: MachineRunner<OutboxInput, OutboxEffect>
+  readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
+  readonly #members = new Map<string, Tab>()
+  readonly #pending = new Map<number, PendingSend>()
+  /** Everything that should arrive before we leave. */
+  readonly #unfinished = new Set<Promise<unknown>>()
+  /** Undefined until the first frame is sent or received. */
+  #broadcasts: Promise<Broadcasts | undefined> | undefined
+  #lastToken = 0
+  #isReceiving = true
+  #hasEnded = false
+
+  constructor(connection: RoomConnection, client: DeliveryClient, listener: DeliveryListener) {
+    this.#connection = connection
+    this.#client = client
+    this.#listener = listener
+    const { counts, inbox } = client.formerRooms.take(connection.name)
+    const outbox = new RoomOutbox(counts, Math.random)
+    this.#numbers = { counts: outbox.counts, inbox }
+    this.#outbox = new MachineRunner(outbox, (effect) => this.#performOutbox(effect))
+    this.#inbox = new MachineRunner(inbox, (effect) => this.#performInbox(effect))
+  }
+
+  // ---- members and the edge --------------------------------------------------------------------------------------------
+
+  added(tab: Tab): void {
+    const member = tab.connectionId
+    this.#members.set(member, tab)
+    void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
+    this.#outbox.give({ kind: 'added', member })
+  }
+
+  /** We send the member nothing more. */
+  removed(member: string, hasLeft: boolean): void {
+    this.#members.delete(member)
+    void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
+    // If the edge has thrown us out, the members depart before the room closes. That does not make the room empty.
+    if (this.#connection.machine.state === 'ended') this.#outbox.give({ kind: 'online', isOnline: false })
+    this.#outbox.give({ kind: 'removed', member, hasLeft })
+  }
+
+  /** We expect nothing more from the member. */
+  forget(member: string, isBlocked: boolean): void {
+    this.#inbox.give({ kind: 'removed', member, isBlocked })
+  }
+
+  reachChanged(member: string, reach: Reach): void {
+    this.#outbox.give({ kind: 'linkOnly', member, isLinkOnly: reach === 'link' })
+  }
+
+  returned(member: string): void {
+    this.#inbox.give({ kind: 'returned', member })
+  }
+
+  setOnline(isOnline: boolean): void {
+    this.#outbox.give({ kind: 'online', isOnline })
+    if (!isOnline) this.#inbox.give({ kind: 'interrupted' })
+  }
+
+  report(report: BroadcastReport): void {
+    this.#outbox.give(report)
+  }
+
+  // ---- sending -------------------------------------------------------------------------------------------------------
+
+  /** Resolves when the edge or a member has the message, or at once if nobody else is in the room. */
+  sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
+    const { timeoutMs, signal } = options
+    const { token, stream, sending } = this.#begin(options)
+    const giveUp = (error: WaypostError) => {
+      this.#take(token)?.reject(error)
+      this.#outbox.give({ kind: 'cancel', token })
+    }
+    const alarm = setAlarm(nowMs() + timeoutMs, () => {
+      const cause = this.#connection.machine.state === 'joined' ? '' : ', because the room is reconnecting'
+      giveUp(
+        new WaypostError(
+          'timeout',
+          `nobody confirmed the message within ${timeoutMs} ms${cause}; it may still arrive`,
+        ),
+      )
+    })
+    const abort = () =>
+      giveUp(
+        new WaypostError('aborted', 'send was aborted; the message may still arrive', {
+          cause: signal?.reason,
+        }),
+      )
+    signal?.addEventListener('abort', abort)
+    this.#outbox.give({ kind: 'sendAll', token, stream, data })
+    return this.#track(sending).finally(() => {
+      alarm.cancel()
+      signal?.removeEventListener('abort', abort)
+    })
+  }
+
+  /** Resolves when the member has the message. It keeps its place among our room-wide messages. */
+  sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
+    const { token, stream, sending } = this.#begin(options)
+    this.#outbox.give({ kind: 'sendTo', member, token, stream, data })
+    return sending
+  }
+
+  /** Like `sendTo`, but the message does not wait for room-wide ones. */
+  sendUnordered(
+    member: string,
+    bytes: Uint8Array,
+    options: LinkSendOptions,
+    lane: Lane = 'control',
+  ): Promise<Via> {
+    const link = this.#client.links.all.get(member)
+    return this.#track(
+      link?.send(lane, bytes, options) ??
+        Promise.reject(new WaypostError('peer-unreachable', 'the peer has left')),
+    )
+  }
+
+  #begin(options: TimedOptions) {
+    const token = ++this.#lastToken
+    const sending = new Promise<Via>((resolve, reject) =>
+      this.#pending.set(token, { options, resolve, reject }),
+    )
+    return { token, stream: PRIORITIES.indexOf(options.priority ?? 'normal'), sending }
+  }
+
+  #take(token: number): PendingSend | undefined {
+    const pending = this.#pending.get(token)
+    this.#pending.delete(token)
+    return pending
+  }
+
+  #track<Result>(sending: Promise<Result>): Promise<Result> {
+    const finished = () => void this.#unfinished.delete(sending)
+    this.#unfinished.add(sending)
+    sending.then(finished, finished)
+    return sending
+  }
+
+  #performOutbox(effect: OutboxEffect): void {
+    switch (effect.kind) {
+      case 'sendByLink':
+        return this.#sendByLink(effect.message, effect.bytes)
+      case 'sendFrame':
+        return void this.#track(
+          this.openBroadcasts().then((broadcasts) => broadcasts?.send(effect.bytes, effect.token)),
+        )
+      case 'sendStatus': {
+        const { member } = effect
+        const settled = (isDelivered: boolean) => () =>
+          this.#outbox.give({ kind: 'statusSettled', member, isDelivered })
+        return void this.#sendRepair(member, effect.status).then(settled(true), settled(false))
+      }
+      case 'settled':
+        return this.#settle(this.#take(effect.token), effect.outcome)
+    }
+  }
+
+  #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
+    const { member, token, stream, isRoomWide } = message
+    // A copy of a room-wide message outlives the call, because another member may confirm it long before this one does.
+    const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
+    const options = (!isRoomWide && pending?.options) || { priority: PRIORITIES[stream] ?? 'normal' }
+    const settled = (outcome: LinkOutcome) => this.#outbox.give({ kind: 'linkSettled', message, outcome })
+    this.sendUnordered(member, bytes, options).then(
+      (via) => {
+        settled('delivered')
+        pending?.resolve(via)
+      },
+      (error: WaypostError) => {
+        const { code, cause } = error
+        if (pending !== undefined) pending.error = error
+        settled(
+          cause === 'not-in-room'
+            ? 'absent'
+            : code === 'declined' || code === 'not-allowed'
+              ? 'rejected'
+              : 'failed',
+        )
+        if (!isRoomWide) pending?.reject(error)
+      },
+    )
+  }
+
+  #sendRepair(member: string, message: RepairRequest | Status): Promise<unknown> {
+    return this.sendUnordered(member, encodeRepair(this.#connection.name, message), {}, 'service')
+  }
+
+  #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {
+    switch (outcome) {
+      case 'member':
+        return // `#sendByLink` resolves it, because it knows the path.
+      case 'edge':
+      case 'empty':
+        return pending?.resolve('relay')
+      case 'queue-full':
+        return pending?.reject(
+          new WaypostError('queue-full', `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`),
+        )
+      case 'unreachable':
+        return pending?.reject(
+          pending.error ??
+            new WaypostError(
+              'peer-unreachable',
+              'we lost the peers in the room before any of them confirmed the message',
+            ),
+        )
+    }
+  }
+
+  // ---- receiving -----------------------------------------------------------------------------------------------------
+
+  receive(message: ReceivedMessage): void {
+    const { tab, position, size, handling } = message
+    if (position === undefined) return this.#listener.deliver(message)
+    const frameBytes = handling === UNACKNOWLEDGED ? size : undefined
+    this.#inbox.give({ kind: 'message', member: tab.connectionId, position, message, frameBytes })
+  }
+
+  receiveRepair(from: Tab, value: unknown): void {
+    const member = from.connectionId
+    if (isRepairRequest(value)) return this.#outbox.give({ kind: 'requested', member, next: value[1] })
+    if (!isStatus(value)) return this.#client.dropped('malformed')
+    const [kind, alias, streams] = value
+    const decoded = streams.map(
+      ([first, through, repairs], stream): StreamStatus<ReceivedMessage | undefined> => [
+        first,
+        through,
+        repairs.map(([number, bytes]) => {
+          const message = this.#decode(from, bytes)
+          return [number, message && { ...message, position: [stream, number, []] }]
+        }),
+      ],
+    )
+    this.#inbox.give({ kind: 'status', member, status: [kind, alias, decoded] })
+  }
+
+  receiveFrame(member: string, payload: Uint8Array): void {
+    if (this.#isReceiving)
+      void this.openBroadcasts().then((broadcasts) => broadcasts?.receive(member, payload))
+  }
+
+  #decode(tab: Tab, bytes: Uint8Array): ReceivedMessage | undefined {
+    const message = decodeMessage(
+      tab,
+      bytes,
+      this.#client.links.all.get(tab.connectionId)?.via ?? 'relay',
+      UNACKNOWLEDGED,
+    )
+    return message?.room === this.#connection.name ? message : void this.#client.dropped('malformed')
+  }
+
+  #performInbox(effect: InboxEffect<ReceivedMessage>): void {
+    switch (effect.kind) {
+      case 'deliver':
+        return this.#listener.deliver(effect.message)
+      case 'discard':
+        return effect.message.handling.refuse('unwanted')
+      case 'missed':
+        return this.#listener.missed(effect.member)
+      case 'request':
+        // The inbox asks again until it has an answer.
+        return void this.#sendRepair(effect.member, effect.request).catch(() => {})
+    }
+  }
+
+  // ---- broadcast encryption --------------------------------------------------------------------------------------------
+
+  /** Resolves to undefined if the room has ended before the code has loaded. */
+  openBroadcasts(): Promise<Broadcasts | undefined> {
+    if (this.#broadcasts !== undefined) return this.#broadcasts
+    const members = [...this.#members.keys()] // Later changes are applied when the code has loaded.
+    const { name: room } = this.#connection
+    const { parts, links, dropped } = this.#client
+    this.#broadcasts = loadPersistently(
+      () => import('./broadcasts.ts'),
+      () => this.#hasEnded,
+    ).then((code) =>
+      code?.Broadcasts.open(parts, room, members, {
+        // A key that does not arrive makes the member ask for it, and for the messages that it could not read.
+        sendToMember: (member, bytes) =>
+          void this.sendUnordered(member, bytes, {}, 'service').catch(() => {}),
+        sendToRoom: (payload, token) => this.#connection.give({ kind: 'broadcast', token, payload }),
+        receive: (member, bytes) => {
+          const from = links.all.get(member)
+          const message = from && this.#decode(from, bytes)
+          if (message !== undefined) this.#listener.receive({ ...message, via: 'relay' })
+        },
+        dropped: (member, reason) => {
+          dropped(reason)
+          if (this.#members.has(member)) this.#inbox.give({ kind: 'frameLost', member })
+        },
+      }),
+    )
+    return this.#broadcasts
+  }
+
+  // ---- closing -------------------------------------------------------------------------------------------------------
+
+  /** Resolves when everything that we sent has arrived, or never will. */
+  async flush(): Promise<void> {
+    // Encrypting a frame can add keys to send.
+    while (this.#unfinished.size > 0 && !this.#hasEnded) await Promise.allSettled(this.#unfinished)
+  }
+
+  stopReceiving(): void {
+    this.#isReceiving = false
+    this.#inbox.give({ kind: 'close' })
+    this.#inbox.stop()
+    this.#client.formerRooms.keep(this.#connection.name, this.#numbers)
+  }
+
+  /** The room's socket is closed for good. */
+  end(error: WaypostError): void {
+    this.#hasEnded = true
+    this.#outbox.stop()
+    void this.#broadcasts?.then((broadcasts) => broadcasts?.close())
+    for (const { reject } of this.#pending.values()) reject(error)
+    this.#pending.clear()
+  }
+}
