@@ -182,30 +182,26 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** For each pending alarm on a clock that can jump, the function that sets its timer again. */
-const jumpingAlarms = new Set<() => void>()
+/** For each pending lease alarm, the function that sets its timer again. */
+const leaseAlarms = new Set<() => void>()
 
-/** Returns alarms for such a clock. While a client is open, they also ring if their time is reached during sleep or by a jump. */
-function timeOf(clockMs: () => number): Time {
-  const setJumpingAlarm = (atMs: number, ring: () => void): Alarm => {
-    let alarm: Alarm | undefined
-    const cancel = () => {
-      alarm?.cancel()
-      jumpingAlarms.delete(arm)
-    }
-    const arm = () => {
-      alarm?.cancel()
-      alarm = setAlarm(nowMs() + atMs - clockMs(), () => {
-        if (clockMs() < atMs) return arm()
-        cancel()
-        ring()
-      })
-    }
-    jumpingAlarms.add(arm)
-    arm()
-    return { atMs, cancel }
+/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during a sleep, it rings soon after waking, while a client is open. */
+export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
+  let alarm: Alarm | undefined
+  const cancel = () => {
+    alarm?.cancel()
+    leaseAlarms.delete(arm)
   }
-  return { nowMs: clockMs, setAlarm: setJumpingAlarm }
+  const arm = () => {
+    alarm?.cancel()
+    alarm = setAlarm(nowMs() + atMs - leaseClockMs(), () => {
+      cancel()
+      ring()
+    })
+  }
+  leaseAlarms.add(arm)
+  arm()
+  return { atMs, cancel }
 }
 
 /** How often the clocks are compared, and so the longest time until a wake-up is noticed. */
@@ -243,16 +239,10 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
   if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
-  for (const arm of jumpingAlarms) arm()
+  leaseClockMs() // It has to see each jump, or a later one could cancel it out.
+  for (const arm of leaseAlarms) arm()
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }
 
 /** Monotonic time, on which machines run unless they are given another. */
 export const REAL_TIME: Time = { nowMs, setAlarm }
-
-/** For machines whose deadlines are dates. Their waits get longer or shorter when the date of the device is changed. */
-export const WALL_TIME: Time = timeOf(wallClockMs)
-export const setWallAlarm = WALL_TIME.setAlarm
-
-/** Calls `ring` when `leaseClockMs` reaches `atMs`. */
-export const setLeaseAlarm = timeOf(leaseClockMs).setAlarm

@@ -3,14 +3,7 @@
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { watchNetwork } from '../../client/core/edge/network-change.ts'
-import {
-  leaseClockMs,
-  nowMs,
-  setAlarm,
-  setLeaseAlarm,
-  setWallAlarm,
-  wallClockMs,
-} from '../../client/core/machine-runner.ts'
+import { leaseClockMs, nowMs, setAlarm, setLeaseAlarm } from '../../client/core/machine-runner.ts'
 
 const HOUR_MS = 3_600_000
 const shiftDate = (ms: number) => vi.setSystemTime(Date.now() + ms)
@@ -41,27 +34,17 @@ describe('clocks', () => {
     expect(ring).toHaveBeenCalledOnce()
   })
 
-  it('a wall-clock alarm that became due during sleep rings soon after waking, unless it was cancelled', () => {
+  it('a lease alarm that became due during sleep rings soon after waking, unless it was cancelled', () => {
     watch()
     const [due, cancelled] = [vi.fn(), vi.fn()]
-    setWallAlarm(wallClockMs() + HOUR_MS, due)
-    setWallAlarm(wallClockMs() + HOUR_MS, cancelled).cancel()
+    setLeaseAlarm(leaseClockMs() + HOUR_MS, due)
+    setLeaseAlarm(leaseClockMs() + HOUR_MS, cancelled).cancel()
     shiftDate(2 * HOUR_MS)
     vi.advanceTimersByTime(2_001)
     expect(due).toHaveBeenCalledOnce()
     vi.advanceTimersByTime(HOUR_MS)
     expect(due).toHaveBeenCalledOnce()
     expect(cancelled).not.toHaveBeenCalled()
-  })
-
-  it('a wall-clock alarm does not ring early when the date is set back', () => {
-    const ring = vi.fn()
-    setWallAlarm(wallClockMs() + 1_000, ring)
-    shiftDate(-HOUR_MS)
-    vi.advanceTimersByTime(HOUR_MS + 999)
-    expect(ring).not.toHaveBeenCalled()
-    vi.advanceTimersByTime(1)
-    expect(ring).toHaveBeenCalledOnce()
   })
 
   it('a lease is renewed on time after the date was set back, and soon after a sleep', () => {
