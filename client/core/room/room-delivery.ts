@@ -149,7 +149,7 @@ export class RoomDelivery {
 
   setOnline(isOnline: boolean): void {
     this.#outbox.give({ kind: 'online', isOnline })
-    if (!isOnline) this.#inbox.give({ kind: 'interrupted' })
+    if (!isOnline) this.#inbox.give({ kind: 'interrupted', members: [...this.#members.keys()] })
   }
 
   report(report: BroadcastReport): void {

@@ -37,8 +37,8 @@ export type InboxInput<Message> =
   | { readonly kind: 'returned'; readonly member: string }
   /** A frame of the member could not be decrypted. */
   | { readonly kind: 'frameLost'; readonly member: string }
-  /** Our socket is lost. */
-  | { readonly kind: 'interrupted' }
+  /** Our socket is lost, so we cannot tell what these members send until they return. */
+  | { readonly kind: 'interrupted'; readonly members: readonly string[] }
   /** Nothing more will come. `isBlocked`: we do not want what the member sends until we see it again. */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
   /** We leave the room. The inbox can be used again for the next join. */
@@ -115,8 +115,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'returned': {
         // A member that has never sent to everyone is not asked. Its first message comes with a status.
         const sender = this.#senders.get(input.member)
-        if (sender?.alias === undefined) return
-        sender.isInDoubt = true
+        if (sender === undefined) return
+        sender.isInDoubt = sender.alias !== undefined
         this.#repairs.delete(sender)
         return this.#watch(sender, nowMs, 0)
       }
@@ -126,7 +126,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#watch(sender, nowMs)
       }
       case 'interrupted':
-        for (const sender of this.#senders.values()) sender.isInDoubt ||= sender.alias !== undefined
+        for (const member of input.members) this.#senderOf(member).isInDoubt = true
         return
       case 'removed':
         return this.#remove(this.#senderOf(input.member), input.isBlocked ? 'backlog' : undefined)

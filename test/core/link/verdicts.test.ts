@@ -1,0 +1,89 @@
+// A link acknowledges an application's message only after the receiving host has decided whether to deliver it.
+
+import { describe, expect, it } from 'vitest'
+import { concat } from '../../../protocol/core/crypto/suite.ts'
+import { type LinkInput, LinkMachine, type Ticket } from '../../../protocol/core/link/machine.ts'
+
+class Pair {
+  readonly sender = new LinkMachine(1)
+  receiver = new LinkMachine(1, { needsVerdicts: true })
+  readonly tickets: Ticket[] = []
+  readonly outcomes: string[] = []
+  losesAcknowledgements = false
+  #nowMs = 1_000
+
+  constructor() {
+    for (const machine of [this.sender, this.receiver]) this.give(machine, { kind: 'pathUp', path: 'relay' })
+  }
+
+  give(machine: LinkMachine, input: LinkInput): void {
+    for (const effect of machine.receive(input, this.#nowMs)) {
+      if (effect.kind === 'deliver') this.tickets.push(effect.ticket)
+      if (effect.kind === 'settled') this.outcomes.push(`${effect.token} ${effect.outcome}`)
+      if (effect.kind === 'rejected') this.outcomes.push(`${effect.token} ${effect.reason}`)
+      if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements)) continue
+      this.give(machine === this.sender ? this.receiver : this.sender, {
+        kind: 'frame',
+        path: 'relay',
+        bytes: concat(effect.frame),
+      })
+    }
+  }
+
+  send(token: number): void {
+    this.give(this.sender, {
+      kind: 'send',
+      token,
+      lane: 'control',
+      data: Uint8Array.of(1),
+      deadlineMs: Number.POSITIVE_INFINITY,
+    })
+  }
+
+  decide(index: number, rejection?: 'invalid'): void {
+    this.give(this.receiver, { kind: 'verdict', ticket: this.tickets[index]!, rejection })
+  }
+
+  after(ms: number): void {
+    for (const untilMs = this.#nowMs + ms; this.#nowMs < untilMs; this.#nowMs += 100)
+      for (const machine of [this.sender, this.receiver]) this.give(machine, { kind: 'wake' })
+  }
+}
+
+describe('verdicts', () => {
+  it('settles no message before its verdict, and each with its own', () => {
+    const pair = new Pair()
+    for (const token of [1, 2, 3]) pair.send(token)
+    pair.decide(1, 'invalid')
+    pair.decide(2)
+    pair.after(5_000)
+    expect(pair.outcomes).toEqual([])
+    pair.decide(0)
+    pair.after(100)
+    expect([pair.outcomes, pair.tickets.length]).toEqual([
+      ['1 acknowledged', '2 invalid', '3 acknowledged'],
+      3,
+    ])
+  })
+
+  it('reports more rejections than fit into one acknowledgement', () => {
+    const pair = new Pair()
+    for (let token = 0; token < 1_500; token++) pair.send(token)
+    for (let index = 1_499; index >= 0; index--) pair.decide(index, 'invalid')
+    pair.after(5_000)
+    expect(pair.outcomes.filter((outcome) => outcome.endsWith('invalid'))).toHaveLength(1_500)
+  })
+
+  it('keeps verdicts across lost acknowledgements, even if the receiver replaces its link', () => {
+    const pair = new Pair()
+    pair.losesAcknowledgements = true
+    for (const token of [1, 2]) pair.send(token)
+    pair.decide(0, 'invalid')
+    pair.decide(1)
+    pair.receiver = new LinkMachine(2, { needsVerdicts: true, resumeAt: pair.receiver.readPosition })
+    pair.give(pair.receiver, { kind: 'pathUp', path: 'relay' })
+    pair.losesAcknowledgements = false
+    pair.after(5_000)
+    expect([pair.outcomes, pair.tickets.length]).toEqual([['1 invalid', '2 acknowledged'], 2])
+  })
+})
