@@ -3,8 +3,9 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { NO_MARK, SERVICE, writeFrame, writeService } from '../../../protocol/core/crypto/broadcast/layout.ts'
+import { SERVICE, writeFrame, writeService } from '../../../protocol/core/crypto/broadcast/layout.ts'
 import {
+  BROADCAST_ANSWER_AGAIN_MS,
   BROADCAST_STEPS_MAX,
   BROADCAST_STEPS_MIN,
   SEALED_HEADER_BYTES,
@@ -99,6 +100,22 @@ describe('former member', () => {
     await carryService(alice, members)
     expect([frank.said, bob.said]).toEqual([['1'], ['1', '2', '3']])
     expect(alice.drops).toEqual(['unwanted'])
+  })
+
+  it('broadcast: a former member that got its key only by asking cannot decrypt later broadcasts', async () => {
+    const members = await six()
+    const [alice] = members
+    await alice.says('before')
+    const grace = await Member.of(suite, 7)
+    await joins(grace, members)
+    await carry(alice, [grace])
+    await grace.waits(5_000)
+    await carryService(grace, [alice])
+    expect(alice.service.map(({ to }) => to)).toEqual([grace.id])
+    await leaves(grace, members)
+    await alice.says('after')
+    await carry(alice, [grace])
+    expect(grace.said).toEqual([])
   })
 
   it('broadcast: a member that returns decrypts broadcasts from then on', async () => {
@@ -220,14 +237,12 @@ describe('the edge', () => {
     expect(bob.said).toEqual(['hello', 'heard'])
   })
 
-  it('broadcast: its length shows only a size class, over links and through the room', async () => {
+  it('broadcast: its length shows only a size class', async () => {
     const sizes = [0, 1, 62, 63, 126, 127, 500, 1_022, 4_000, 40_000]
     const [alice] = await six()
-    const [amy] = (await company(suite, 2)) as Six
-    for (const size of sizes) for (const one of [alice, amy]) await one.says(new Uint8Array(size))
+    for (const size of sizes) await alice.says(new Uint8Array(size))
     const room = alice.frames.map((frame) => frame.length - SEALED_HEADER_BYTES - 16)
     expect(room).toEqual([64, 64, 64, 128, 128, 256, 512, 1_024, 4_096, 65_501])
-    expect(amy.service.map(({ bytes }) => bytes.length - 45)).toEqual(room)
     expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([64, 64, 64, 64, 64])
   })
 
@@ -299,16 +314,18 @@ describe('member', () => {
     expect([bob.said, bob.drops]).toEqual([[], ['malformed', 'malformed', 'malformed']])
   })
 
-  it('broadcast: a member that claims earlier broadcasts delays only its own, for a limited time', async () => {
+  it('broadcast: a member that floods the sender with key requests gets one answer a second', async () => {
     const { members, frame } = await sealedHello()
-    const [alice, bob, carol] = members
+    const [alice, bob, mallory] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
-    const mark = { id: frame.slice(1, 9), counter: 0xffff_ffff }
-    await bob.reads(alice.id, writeService(tag, 'unicast', mark, utf8('slow')))
-    await bob.reads(carol.id, writeService(tag, 'unicast', NO_MARK, utf8('quick')))
-    expect(bob.said).toEqual(['quick'])
-    await bob.waits(5_000)
-    expect(bob.said).toEqual(['quick', 'slow'])
+    const want = writeService(tag, 'want', { id: frame.slice(1, 9), counter: 0 })
+    for (let request = 0; request < 30; request++) {
+      await alice.reads(mallory.id, want)
+      await alice.waits(BROADCAST_ANSWER_AGAIN_MS / 10)
+    }
+    await alice.reads(bob.id, want)
+    expect(alice.service.map(({ to }) => to)).toEqual([mallory.id, mallory.id, mallory.id, bob.id])
+    expect(alice.drops).toEqual(Array(27).fill('unwanted'))
   })
 })
 

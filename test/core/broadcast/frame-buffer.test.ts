@@ -5,17 +5,15 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { BufferBudget, FrameBuffer } from '../../../protocol/core/crypto/broadcast/frame-buffer.ts'
 import {
   BROADCAST_ASK_AGAIN_MS,
-  BROADCAST_ASK_MS,
   BROADCAST_BYTES_MAX,
   BROADCAST_DEPARTED_MS,
+  BROADCAST_EARLY_MS,
   BROADCAST_HELD_BYTES_MAX,
   BROADCAST_HELD_MAX,
   BROADCAST_HELD_MS,
   BROADCAST_OPENING_BYTES_MAX,
-  BROADCAST_ORDER_MS,
   BROADCAST_STEPS_MAX,
 } from '../../../protocol/core/crypto/broadcast/limits.ts'
-import { MessageOrder } from '../../../protocol/core/crypto/broadcast/message-order.ts'
 import { BroadcastReceiver } from '../../../protocol/core/crypto/broadcast/receiver.ts'
 import { ReceiverChain } from '../../../protocol/core/crypto/broadcast/receiver-chain.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -33,7 +31,7 @@ const six = async () => (await company(suite, 6)) as Six
 describe('buffer budget', () => {
   const id = new Uint8Array(8).fill(1)
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
-  const said = { kind: 'unicast', id, counter: 9, body: new Uint8Array(50) } as const
+  const key = { kind: 'key', id, counter: 9, body: new Uint8Array(32) } as const
 
   it('buffer budget: frames free their bytes when their key arrives or they expire', () => {
     const budget = new BufferBudget()
@@ -47,24 +45,14 @@ describe('buffer budget', () => {
     expect(budget.bytes).toBe(0)
   })
 
-  it('buffer budget: messages that wait for their order free their bytes when they are delivered', () => {
-    const budget = new BufferBudget()
-    const timeline = new MessageOrder(budget)
-    timeline.begin(new ReceiverChain(suite, { id, counter: 0 }, new Uint8Array(32)), 0)
-    expect(timeline.say(said.body, said, 0)).toEqual([])
-    expect(budget.bytes).toBe(50 + 64)
-    expect(timeline.settle(BROADCAST_ORDER_MS)).toEqual([said.body])
-    expect(budget.bytes).toBe(0)
-  })
-
-  it('buffer budget: messages of an unknown sender free their bytes when it joins or they expire', async () => {
+  it('buffer budget: messages of an unknown sender free their bytes when it joins or they expire', () => {
     for (const comes of [true, false]) {
       const budget = new BufferBudget()
-      const hearing = new BroadcastReceiver({ suite, tag: new Uint8Array(32) }, idOf(1), budget, 0)
-      hearing.wait(said)
-      expect(budget.bytes).toBe(50 + 64)
-      if (comes) expect(hearing.arrived()).toEqual([said])
-      else expect(await hearing.wake(BROADCAST_HELD_MS)).toHaveLength(1)
+      const receiver = new BroadcastReceiver({ suite, tag: new Uint8Array(32) }, idOf(1), budget, 0)
+      receiver.wait(key)
+      expect(budget.bytes).toBe(32 + 64)
+      if (comes) expect(receiver.arrived()).toEqual([key])
+      else expect(receiver.wake(BROADCAST_EARLY_MS)).toHaveLength(1)
       expect(budget.bytes).toBe(0)
     }
   })
@@ -80,13 +68,14 @@ describe('erased chain', () => {
 })
 
 describe('waiting frames', () => {
-  it('waiting frame: expires after ten seconds without a key', async () => {
+  it('waiting frame: is dropped after two seconds without a key', async () => {
     const members = await six()
     const [alice, bob, carol] = members
     await alice.says('hello')
     await carryFrames(alice, [bob, carol])
-    await bob.waits(BROADCAST_HELD_MS - 1)
-    await carol.waits(BROADCAST_HELD_MS)
+    await bob.waits(1_999)
+    await carol.waits(2_000)
+    expect(carol.droppedFrom).toEqual([alice.id])
     await carryService(alice, [bob, carol])
     expect([bob.said, bob.drops]).toEqual([['hello'], []])
     expect([carol.said, carol.drops]).toEqual([[], ['no-key']])
@@ -136,7 +125,7 @@ describe('waiting frames', () => {
     expect(bob.drops.at(-1)).toBe('malformed')
   })
 
-  it('message of an unknown sender: is delivered when the room announces the sender, or dropped', async () => {
+  it('key of an unknown sender: is accepted when the room announces the sender, or dropped', async () => {
     const [alice, bob, carol] = [
       await Member.of(suite, 1),
       await Member.of(suite, 2),
@@ -145,26 +134,25 @@ describe('waiting frames', () => {
     for (const other of [bob, carol]) await alice.sees(other.id)
     await alice.says('hello')
     await carryService(alice, [bob, carol])
-    expect([bob.said, bob.drops]).toEqual([[], []])
+    await bob.waits(BROADCAST_EARLY_MS - 1)
     await bob.sees(alice.id)
-    await carol.waits(BROADCAST_HELD_MS)
+    await carryFrames(alice, [bob])
+    await carol.waits(BROADCAST_EARLY_MS)
     expect([bob.said, bob.drops]).toEqual([['hello'], []])
-    expect([carol.said, carol.drops, carol.sealed.wakeAtMs]).toEqual([[], ['not-a-member'], undefined])
+    expect([carol.drops, carol.sealed.wakeAtMs]).toEqual([['not-a-member'], undefined])
   })
 
-  it('messages of an unknown sender: are limited in number', async () => {
+  it('keys of an unknown sender: are limited in number', async () => {
     const [alice, bob] = [await Member.of(suite, 1), await Member.of(suite, 2)]
     await alice.sees(bob.id)
-    for (let i = 0; i <= BROADCAST_HELD_MAX; i++) await alice.says(`${i}`)
-    await carryService(alice, [bob])
+    await alice.says('hello')
+    const key = alice.service[0]?.bytes as Uint8Array
+    for (let i = 0; i <= BROADCAST_HELD_MAX; i++) await bob.reads(alice.id, key)
     expect(bob.drops).toEqual(['too-much-held'])
-    await bob.sees(alice.id)
-    expect(bob.said.length).toBe(BROADCAST_HELD_MAX)
   })
 
-  it('message of a former member: is delivered for a limited time after it left', async () => {
-    const members = (await company(suite, 2)) as Six
-    const [alice, bob] = members
+  it('frame of a former member: is delivered for a limited time after it left', async () => {
+    const [alice, bob] = await six()
     await alice.says('goodbye')
     await bob.misses(alice.id)
     await carry(alice, [bob])
@@ -173,9 +161,38 @@ describe('waiting frames', () => {
     await bob.waits(BROADCAST_DEPARTED_MS)
     expect(bob.sealed.wakeAtMs).toBeUndefined()
     await carry(alice, [bob])
-    await bob.waits(BROADCAST_HELD_MS)
     expect([bob.said, bob.drops]).toEqual([['goodbye'], ['not-a-member']])
   })
+})
+
+/** Sends a broadcast that the receiver may be unable to decrypt, and delivers the key request and its answer. */
+async function recover(sender: Member, receiver: Member): Promise<void> {
+  await sender.says('probe')
+  await carry(sender, [receiver])
+  for (const member of [sender, receiver]) await member.waits(BROADCAST_HELD_MS)
+  await carryService(receiver, [sender])
+  await carryService(sender, [receiver])
+}
+
+describe('member that departs and arrives again', () => {
+  it.each([0, BROADCAST_DEPARTED_MS - 1, BROADCAST_DEPARTED_MS])(
+    'member that only one side saw depart for %i ms: exchanges broadcasts with it again',
+    async (absentMs) => {
+      const [alice, bob] = await six()
+      await recover(alice, bob)
+      await recover(bob, alice)
+      await bob.misses(alice.id)
+      await bob.waits(absentMs)
+      await bob.sees(alice.id)
+      await bob.says('from Bob')
+      await carry(bob, [alice])
+      await recover(alice, bob)
+      await alice.says('from Alice')
+      await carry(alice, [bob])
+      expect([alice.said.at(-1), bob.said.at(-1)]).toEqual(['from Bob', 'from Alice'])
+      expect(bob.drops).toEqual(absentMs < BROADCAST_DEPARTED_MS ? [] : ['no-key'])
+    },
+  )
 })
 
 describe('key request', () => {
@@ -185,13 +202,13 @@ describe('key request', () => {
     await alice.says('unheard')
     alice.service.splice(0)
     await carryFrames(alice, [bob])
-    await bob.waits(BROADCAST_ASK_MS - 1)
+    await bob.waits(BROADCAST_HELD_MS - 1)
     expect(bob.service).toEqual([])
     await bob.waits(1)
     expect(bob.service.map(({ to }) => to)).toEqual([alice.id])
     await carryService(bob, [alice])
     await carryService(alice, [bob])
-    expect([bob.said, bob.drops]).toEqual([[], ['earlier']])
+    expect([bob.said, bob.drops]).toEqual([[], ['no-key']])
     await alice.says('heard')
     await carry(alice, [bob])
     expect(bob.said).toEqual(['heard'])
@@ -203,7 +220,7 @@ describe('key request', () => {
     await alice.says('1')
     alice.service.splice(0)
     await carryFrames(alice, [bob])
-    await bob.waits(BROADCAST_ASK_MS)
+    await bob.waits(BROADCAST_HELD_MS)
     await alice.says('2')
     await carryFrames(alice, [bob])
     await bob.waits(BROADCAST_ASK_AGAIN_MS - 1)
@@ -214,17 +231,62 @@ describe('key request', () => {
     expect([alice.service.length, alice.drops]).toEqual([1, ['unwanted']])
   })
 
-  it('key request: loses no broadcast if it crosses the key', async () => {
-    const members = await six()
-    const [alice, bob] = members
+  it('key request: loses no further broadcast if it crosses the key', async () => {
+    const [alice, bob] = await six()
     await alice.says('1')
     await carryFrames(alice, [bob])
-    await bob.waits(BROADCAST_ASK_MS)
+    await bob.waits(BROADCAST_HELD_MS)
     await alice.says('2')
     await carryService(bob, [alice])
     await carry(alice, [bob])
-    expect([bob.said, bob.drops]).toEqual([['1', '2'], ['key-known']])
+    expect([bob.said, bob.drops]).toEqual([['2'], ['no-key', 'key-known']])
     expect(alice.sealed.wakeAtMs).toBeUndefined()
+  })
+
+  it('key request: is answered each time the receiver loses its state, even without a broadcast in between', async () => {
+    const [alice] = await six()
+    await alice.says('old')
+    const [old] = alice.frames.splice(0) as [Uint8Array]
+    alice.service.splice(0)
+    let restarted!: Member
+    for (let restart = 0; restart < 3; restart++) {
+      restarted = await Member.of(suite, 2)
+      await restarted.sees(alice.id)
+      await restarted.hears(alice.id, old)
+      for (const member of [alice, restarted]) await member.waits(BROADCAST_HELD_MS)
+      await carryService(restarted, [alice])
+      await carryService(alice, [restarted])
+    }
+    await alice.says('new')
+    await carry(alice, [restarted])
+    expect([restarted.said, alice.drops]).toEqual([['new'], []])
+  })
+
+  it('key request: gets the current key if it names a generation that has ended', async () => {
+    const members = await six()
+    const [alice, bob, , , , frank] = members
+    await alice.says('1')
+    await carryFrames(alice, [bob])
+    await leaves(frank, members)
+    await alice.says('2')
+    alice.service.splice(0)
+    await bob.waits(BROADCAST_HELD_MS)
+    await carryService(bob, [alice])
+    await alice.says('3')
+    await carry(alice, [bob])
+    expect([bob.said, bob.drops]).toEqual([['3'], ['no-key', 'earlier']])
+  })
+
+  it('key request: is sent even if other senders have filled the buffer', async () => {
+    const [dave, bob, carol] = await six()
+    for (let i = 0; i < BROADCAST_HELD_BYTES_MAX / BROADCAST_BYTES_MAX; i++)
+      await carol.says(new Uint8Array(BROADCAST_BYTES_MAX))
+    await carryFrames(carol, [bob])
+    await dave.says(new Uint8Array(BROADCAST_BYTES_MAX))
+    await carryFrames(dave, [bob])
+    expect([bob.drops.at(-1), bob.droppedFrom.at(-1)]).toEqual(['too-much-held', dave.id])
+    await bob.waits(BROADCAST_HELD_MS)
+    expect(bob.service.map(({ to }) => to)).toEqual([carol.id, dave.id])
   })
 
   it('key request: recovers after more lost frames than BROADCAST_STEPS_MAX', async () => {
@@ -239,20 +301,20 @@ describe('key request', () => {
     expect(carol.said).toEqual(['first', 'just'])
     await alice.says('too far')
     await carryFrames(alice, [bob])
-    await bob.waits(BROADCAST_ASK_MS)
+    await bob.waits(BROADCAST_HELD_MS)
     await carryService(bob, [alice])
     await alice.says('back')
     await carry(alice, [bob])
     expect([bob.said, bob.drops]).toEqual([['first', 'back'], ['too-far']])
   })
 
-  it('key request: is ignored from a former member, and for a generation that ended', async () => {
+  it('key request: is ignored from a former member, and while the sender has no key', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, , , , frank] = members
     await alice.says('1')
     alice.service.splice(0)
     await carryFrames(alice, [bob, frank])
-    for (const member of [bob, frank]) await member.waits(BROADCAST_ASK_MS)
+    for (const member of [bob, frank]) await member.waits(BROADCAST_HELD_MS)
     await leaves(frank, members)
     await carryService(frank, [alice])
     await carryService(bob, [alice])

@@ -4,7 +4,7 @@
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { associatedData, roomTag } from '../../../protocol/core/crypto/broadcast/layout.ts'
-import { BROADCAST_ASK_MS } from '../../../protocol/core/crypto/broadcast/limits.ts'
+import { BROADCAST_HELD_MS } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import { SenderChain } from '../../../protocol/core/crypto/broadcast/sender-chain.ts'
 import { digest, fixedSuite, hex } from '../crypto/golden.ts'
 import { company, idBytes, type Member, PLACE } from './members.ts'
@@ -18,9 +18,7 @@ beforeAll(async () => {
   await alice.says('hello')
   await alice.says('hello')
   for (const frame of alice.frames) await bob.hears(alice.id, frame)
-  await bob.waits(BROADCAST_ASK_MS)
-  await alice.misses((members[5] as Member).id)
-  await alice.says('to each')
+  await bob.waits(BROADCAST_HELD_MS)
 })
 
 /** HKDF-Expand, built from Node’s HMAC. */
@@ -68,14 +66,11 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for service messages with a key, a message and a key request', () => {
+  it('golden bytes: match for service messages with a key and a key request', () => {
     const [key] = alice.service
-    expect(
-      [key, alice.service.at(-1), bob.service[0]].map((sent) => hex(sent?.bytes ?? new Uint8Array())),
-    ).toMatchInlineSnapshot(`
+    expect([key, bob.service[0]].map((sent) => hex(sent?.bytes ?? new Uint8Array()))).toMatchInlineSnapshot(`
       [
         "b3ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0d09015cf4d0555729000000000020d74125bce52cb3c3d743278dfa2884c6e399fb8084aa961e7dc132a81ec9bd1b000000000000000000000000000000000000000000000000000000000000",
-        "b2ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0d09015cf4d0555729000000020007746f206561636800000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
         "b4ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0d09015cf4d05557290000000100000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
       ]
     `)
@@ -86,10 +81,6 @@ describe('golden bytes', () => {
         "109 b65774a1f76fc838fbbe9da7e999ff9ee5de52d07f65c21402899c8e0b8b6e4e b3ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
         "109 b65774a1f76fc838fbbe9da7e999ff9ee5de52d07f65c21402899c8e0b8b6e4e b3ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
         "109 b65774a1f76fc838fbbe9da7e999ff9ee5de52d07f65c21402899c8e0b8b6e4e b3ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
-        "109 6052981d355c5d7e75c6df2fd37b8de42fe913b8c2eea8ae08e421af17047430 b2ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
-        "109 6052981d355c5d7e75c6df2fd37b8de42fe913b8c2eea8ae08e421af17047430 b2ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
-        "109 6052981d355c5d7e75c6df2fd37b8de42fe913b8c2eea8ae08e421af17047430 b2ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
-        "109 6052981d355c5d7e75c6df2fd37b8de42fe913b8c2eea8ae08e421af17047430 b2ba1ccf80d3ff28ef5a3394c88f7740..0000000000000000",
       ]
     `)
   })

@@ -1,17 +1,14 @@
-// Broadcasts from one member to the others: the path they take, their order, and keys or senders
-// that arrive late.
+// Broadcasts from one member to the others: frames and keys, their order, and how keys are replaced.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { roomOfService } from '../../../protocol/core/crypto/broadcast/group-session.ts'
 import { SERVICE } from '../../../protocol/core/crypto/broadcast/layout.ts'
 import {
   BROADCAST_BYTES_MAX,
-  BROADCAST_DEPARTED_MS,
   BROADCAST_GENERATION_MAX,
   BROADCAST_GENERATION_MS,
   BROADCAST_GENERATIONS_KEPT,
-  BROADCAST_HELD_BYTES_MAX,
-  BROADCAST_ORDER_MS,
+  BROADCAST_REPLACED_MS,
 } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
@@ -32,18 +29,7 @@ type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
 
 describe.each(BACKENDS)('with %s cryptography', (backend) => {
-  it.each([2, 3, 5])('broadcast: to a room of %i members goes over links', async (size) => {
-    const members = await company(suites[backend], size)
-    const [alice] = members as Six
-    await alice.says('hello')
-    expect(alice.frames).toEqual([])
-    expect(alice.service.map(({ to }) => to)).toEqual(members.slice(1).map(({ id }) => id))
-    await carry(alice, members)
-    for (const member of members.slice(1))
-      expect(member.heard).toEqual([{ from: alice.id, said: 'hello', by: 'link' }])
-  })
-
-  it.each([6, 9])('broadcast: to a room of %i members is one frame, and one key for each', async (size) => {
+  it.each([2, 11])('broadcast: to a room of %i members is one frame, and one key for each', async (size) => {
     const members = await company(suites[backend], size)
     const [alice] = members as Six
     await alice.says('hello')
@@ -53,7 +39,7 @@ describe.each(BACKENDS)('with %s cryptography', (backend) => {
     await carry(alice, members)
     for (const member of members.slice(1)) {
       expect(member.said).toEqual(['hello', 'and again'])
-      expect(member.heard[0]).toEqual({ from: alice.id, said: 'hello', by: 'room' })
+      expect(member.heard[0]).toEqual({ from: alice.id, said: 'hello' })
     }
   })
 })
@@ -65,18 +51,13 @@ describe('broadcast', () => {
     expect([alice.frames, alice.service]).toEqual([[], []])
   })
 
-  it('broadcast: can be empty or BROADCAST_BYTES_MAX long, over links and through the room', async () => {
-    for (const size of [2, 6]) {
-      const members = await company(suite, size)
-      const [alice, bob] = members as Six
-      const largest = new Uint8Array(BROADCAST_BYTES_MAX).fill(0x61)
-      await alice.says('')
-      await alice.says(largest)
-      for (const frame of alice.frames)
-        expect(frame.length).toBeLessThanOrEqual(MESSAGE_BYTES_MAX - PAYLOAD_AT)
-      await carry(alice, members)
-      expect(bob.said).toEqual(['', 'a'.repeat(BROADCAST_BYTES_MAX)])
-    }
+  it('broadcast: can be empty or BROADCAST_BYTES_MAX long', async () => {
+    const [alice, bob] = await six()
+    await alice.says('')
+    await alice.says(new Uint8Array(BROADCAST_BYTES_MAX).fill(0x61))
+    for (const frame of alice.frames) expect(frame.length).toBeLessThanOrEqual(MESSAGE_BYTES_MAX - PAYLOAD_AT)
+    await carry(alice, [bob])
+    expect(bob.said).toEqual(['', 'a'.repeat(BROADCAST_BYTES_MAX)])
   })
 
   it('broadcast: is refused above BROADCAST_BYTES_MAX, and nothing is sent', async () => {
@@ -142,82 +123,16 @@ describe('effects', () => {
 })
 
 describe('order', () => {
-  it('order: is kept when a growing room switches from links to frames', async () => {
-    const members = (await company(suite, 5)) as Six
-    const [alice, bob] = members
-    await alice.says('1')
-    const frank = await Member.of(suite, 6)
-    await joins(frank, members)
-    await alice.says('2')
-    await alice.says('3')
-    await carryFrames(alice, [bob, frank])
-    expect([bob.said, frank.said]).toEqual([[], []])
-    await carryService(alice, [bob, frank])
-    expect([bob.said, frank.said]).toEqual([
-      ['1', '2', '3'],
-      ['2', '3'],
-    ])
-  })
-
-  it('order: is kept when a shrinking room switches from frames to links', async () => {
-    const members = await six()
-    const [alice, bob, , , , frank] = members
-    for (const number of ['1', '2', '3']) await alice.says(number)
-    await leaves(frank, members)
-    await alice.says('4')
-    await alice.says('5')
-    await carryService(alice, [bob])
-    expect(bob.said).toEqual([])
-    await carryFrames(alice, [bob])
-    expect(bob.said).toEqual(['1', '2', '3', '4', '5'])
-    expect(bob.sealed.wakeAtMs).toBe(BROADCAST_DEPARTED_MS) // Only to forget Frank
-  })
-
-  it('order: a link message waits BROADCAST_ORDER_MS for earlier frames, which are dropped after that', async () => {
-    const members = await six()
-    const [alice, bob, , , , frank] = members
-    await alice.says('1')
-    await alice.says('2')
-    await leaves(frank, members)
-    await alice.says('3')
-    await carryService(alice, [bob])
-    const [one, two] = alice.frames
-    await bob.hears(alice.id, one as Uint8Array)
-    await bob.waits(BROADCAST_ORDER_MS - 1)
-    expect(bob.said).toEqual(['1'])
-    await bob.waits(1)
-    expect(bob.said).toEqual(['1', '3'])
-    await bob.hears(alice.id, two as Uint8Array)
-    expect([bob.said, bob.drops]).toEqual([['1', '3'], ['key-erased']])
-  })
-
-  it('order: is kept when the room shrinks and grows again at once', async () => {
+  it('order: is kept across generations, whether the keys or the frames arrive first', async () => {
     const members = await six()
     const [alice, bob, carol, , , frank] = members
     await alice.says('1')
     await leaves(frank, members)
     await alice.says('2')
-    await joins(frank, members)
-    await alice.says('3')
-    await carryService(alice, [bob])
-    await carryFrames(alice, [bob])
-    expect(bob.said).toEqual(['1', '2', '3'])
-    expect(carol.said).toEqual([])
-  })
-
-  it('order: a frame with a newer key ends the wait for lost frames', async () => {
-    const members = await six()
-    const [alice, bob, , , , frank] = members
-    await alice.says('lost')
-    await leaves(frank, members)
-    await alice.says('2')
-    await joins(frank, members)
-    await alice.says('3')
-    alice.frames.shift()
-    await carryService(alice, [bob])
-    expect(bob.said).toEqual([])
-    await carryFrames(alice, [bob])
-    expect(bob.said).toEqual(['2', '3'])
+    for (const frame of alice.frames) await bob.hears(alice.id, frame)
+    await carryService(alice, [bob, carol])
+    await carryFrames(alice, [carol])
+    for (const member of [bob, carol]) expect([member.said, member.drops]).toEqual([['1', '2'], []])
   })
 
   it('order: repeated frames, and frames older than the last one, are dropped', async () => {
@@ -254,22 +169,6 @@ describe('order', () => {
     await again.says('after')
     await carry(again, [bob])
     expect(bob.said).toEqual(['after'])
-  })
-
-  it('order: if too many bytes wait, all are delivered in order without the missing frames', async () => {
-    const members = await six()
-    const [alice, bob, , , , frank] = members
-    await alice.says('missing')
-    await leaves(frank, members)
-    const large = new Uint8Array(BROADCAST_BYTES_MAX).fill(0x62)
-    const fitting = Math.floor(BROADCAST_HELD_BYTES_MAX / (large.length + 64))
-    for (let i = 0; i < fitting; i++) await alice.says(large)
-    await carryService(alice, [bob])
-    expect(bob.said).toEqual([])
-    await alice.says(Uint8Array.of(...large.subarray(1), 0x63))
-    await carryService(alice, [bob])
-    expect(bob.said.length).toBe(fitting + 1)
-    expect(bob.said.at(-1)?.at(-1)).toBe('c')
   })
 })
 
@@ -337,7 +236,7 @@ describe('key generations', () => {
     const [one, late, two] = alice.frames as [Uint8Array, Uint8Array, Uint8Array]
     await carryService(alice, [bob, carol])
     for (const member of [bob, carol]) await member.hears(alice.id, one)
-    await bob.waits(BROADCAST_ORDER_MS)
+    await bob.waits(BROADCAST_REPLACED_MS)
     await carol.hears(alice.id, two)
     for (const member of [bob, carol]) await member.hears(alice.id, late)
     expect([bob.said, bob.drops]).toEqual([['1'], ['key-erased']])

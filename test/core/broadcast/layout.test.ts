@@ -83,12 +83,8 @@ describe('frame', () => {
 
 describe('service message', () => {
   const bodies: Readonly<Record<ServiceKind, Uint8Array>> = {
-    unicast: new Uint8Array(100).fill(1),
     key: new Uint8Array(32).fill(2),
     want: new Uint8Array(),
-    missed: new Uint8Array(),
-    resent: new Uint8Array(64 + 16).fill(3),
-    complete: new Uint8Array(),
   }
   const kinds = Object.keys(SERVICE) as ServiceKind[]
 
@@ -109,8 +105,7 @@ describe('service message', () => {
     for (let length = 0; length < bytes.length; length++)
       expect(readService(bytes.subarray(0, length))).toBeUndefined()
     expect(readService(Uint8Array.of(...bytes, 0))).toBeUndefined()
-    const other = readService(writeService(tag, kind, position, new Uint8Array(31)))
-    expect(other === undefined).toBe(kind !== 'unicast')
+    expect(readService(writeService(tag, kind, position, new Uint8Array(31)))).toBeUndefined()
   })
 
   it('random bytes: decode to a message or to undefined, without an exception', () => {

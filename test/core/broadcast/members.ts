@@ -19,9 +19,11 @@ export const PLACE = { network: 'demo', room: 'lobby' }
 export class Member {
   readonly id: string
   readonly sealed: GroupSession
-  /** The delivered messages as text, with the path of each. */
-  readonly heard: { readonly from: string; readonly said: string; readonly by: 'link' | 'room' }[] = []
+  /** The delivered messages as text. */
+  readonly heard: { readonly from: string; readonly said: string }[] = []
   readonly drops: BroadcastDrop[] = []
+  /** The sender that each drop names. */
+  readonly droppedFrom: string[] = []
   /** Sent messages that no test has delivered yet. */
   readonly service: { readonly to: string; readonly bytes: Uint8Array }[] = []
   readonly frames: Uint8Array[] = []
@@ -53,10 +55,6 @@ export class Member {
     await this.#perform(this.sealed.departed(member, this.nowMs))
   }
 
-  async seesAgain(member: string): Promise<void> {
-    await this.#perform(this.sealed.returned(member, this.nowMs))
-  }
-
   async hears(from: string, frame: Uint8Array): Promise<void> {
     await this.#perform(this.sealed.heardRoom(from, frame, this.nowMs))
   }
@@ -79,8 +77,11 @@ export class Member {
     for (const effect of await answer) {
       if (effect.kind === 'toRoom') this.frames.push(effect.payload)
       else if (effect.kind === 'toMember') this.service.push({ to: effect.member, bytes: effect.bytes })
-      else if (effect.kind === 'drop') this.drops.push(effect.reason)
-      else this.heard.push({ from: effect.from, said: text(effect.data), by: effect.by })
+      else if (effect.kind === 'deliver') this.heard.push({ from: effect.from, said: text(effect.data) })
+      else {
+        this.drops.push(effect.reason)
+        this.droppedFrom.push(effect.from)
+      }
     }
   }
 }

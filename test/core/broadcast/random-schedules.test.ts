@@ -1,6 +1,6 @@
 // Random schedules of a room: members join, leave, return, send, and receive late or not at all.
 // Each member delivers only broadcasts that are meant for it, once, and in the order of their
-// sender. If no time passes, it delivers all that arrive.
+// sender. If no time passes, it delivers all that arrive. Every other frame is reported as a drop.
 //
 // The room reports joins, leaves and frames to each member in one order, as a socket does, and
 // loses some frames. Links lose nothing. Two kinds of outsiders must not decrypt anything: former
@@ -8,6 +8,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { BROADCAST_HELD_MS } from '../../../protocol/core/crypto/broadcast/limits.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 import { idOf, Member } from './members.ts'
 
@@ -24,7 +25,6 @@ interface Said {
   readonly by: Participant
   readonly order: number
   readonly readers: readonly Participant[]
-  readonly sealed: boolean
 }
 
 /** One stay of a peer in the room. */
@@ -131,7 +131,7 @@ class Course {
     await participant.member.says(text)
     const bytes = participant.member.frames[before]
     const readers = [...participant.sees.values()]
-    const said: Said = { text, by: participant, order, readers, sealed: bytes !== undefined }
+    const said: Said = { text, by: participant, order, readers }
     this.said.push(said)
     this.#collect(participant)
     if (bytes === undefined) return
@@ -235,12 +235,27 @@ function expectComplete(course: Course): number {
   for (const participant of course.here.values()) {
     for (const said of course.said) {
       if (!said.readers.includes(participant) || course.restarted.has(said.by.number)) continue
-      if (said.sealed && !participant.came.has(said)) continue
+      if (!participant.came.has(said)) continue
       expect(participant.member.said, `to ${participant.number}`).toContain(said.text)
       expected++
     }
   }
   return expected
+}
+
+/** Expects that each frame that arrived has caused a delivery or a drop that names its sender. */
+function expectAccountedFor(course: Course): void {
+  for (const { member, came } of course.participants) {
+    const drops = member.droppedFrom.filter(
+      (_, at) => !['unwanted', 'key-known'].includes(`${member.drops[at]}`),
+    )
+    const reported = [...member.heard.map(({ from }) => from), ...drops]
+    for (const { by } of came) {
+      const at = reported.indexOf(by.member.id)
+      expect(at, `a frame of ${by.number}`).not.toBe(-1)
+      reported.splice(at, 1)
+    }
+  }
 }
 
 /** Expects that a new member, which all others see, decrypts no frame that the room ever relayed. */
@@ -273,8 +288,6 @@ describe('random schedules', () => {
         await course.run(steps)
         await course.arrive(linksFirst)
         expectSafe(course)
-        await course.wait(5_000) // Until the wait for lost frames ends
-        expectSafe(course)
         delivered += expectComplete(course)
         await expectNothingForNewcomers(course)
       }),
@@ -294,6 +307,8 @@ describe('random schedules', () => {
         await course.fill()
         await course.run(steps)
         await course.arrive(linksFirst)
+        await course.wait(BROADCAST_HELD_MS)
+        expectAccountedFor(course)
         await course.wait(60_000)
         expectSafe(course)
         for (const { member } of course.participants) heard += member.heard.length

@@ -13,7 +13,7 @@ export const BROADCAST_DROPS = [
   'unopened', // cannot be decrypted: changed, or from another sender
   'key-erased', // its key was replaced and erased
   'key-known', // a key that we have already
-  'unwanted', // asks for a key that we do not give now, or gave already
+  'unwanted', // a key request from a former member, while we have no key, or too soon after the last one
 ] as const
 
 export type BroadcastDrop = (typeof BROADCAST_DROPS)[number]

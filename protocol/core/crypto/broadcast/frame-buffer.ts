@@ -40,10 +40,6 @@ export class FrameBuffer {
     this.#budget = budget
   }
 
-  get length(): number {
-    return this.#held.length
-  }
-
   get wakeAtMs(): number | undefined {
     return this.#held.at(0)?.untilMs
   }
@@ -61,13 +57,6 @@ export class FrameBuffer {
     this.#held.retain(({ frame }) => !equalBytes(frame.id, id))
     for (const { sealed } of frames) this.#budget.give(sealed.length)
     return frames.sort((one, other) => one.counter - other.counter)
-  }
-
-  /** Removes and returns all frames, in the order of arrival. */
-  releaseAll(): readonly SealedFrame[] {
-    const frames = [...this.#held].map(({ frame }) => frame)
-    this.clear()
-    return frames
   }
 
   /** Removes expired frames, and returns their number. */

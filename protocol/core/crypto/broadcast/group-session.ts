@@ -1,4 +1,5 @@
-// Encrypted broadcasts of one room. Calls are queued, and their results come in the same order. Perform the effects in this order, too.
+// The encrypted broadcasts of one room. Delivery is best effort: a frame that cannot be decrypted is reported with a `drop` effect, and
+// recovering it is up to the host. Calls are queued and resolve in the order in which they were made. Perform their effects in that order.
 
 import { WaypostError } from '../../errors.ts'
 import { toBase64url } from '../../wire/base64url.ts'
@@ -59,27 +60,19 @@ export class GroupSession {
     return this.#queue(async () => {
       if (member === this.#self) return []
       this.#sender.arrived(member)
-      const hearing = this.#hearing(member, nowMs)
+      const receiver = this.#receiver(member, nowMs)
       const effects: BroadcastEffect[] = []
-      for (const message of hearing.arrived()) effects.push(...(await this.#service(member, message, nowMs)))
-      return this.#settled(hearing, effects)
+      for (const message of receiver.arrived()) effects.push(...(await this.#service(member, message, nowMs)))
+      return this.#settled(receiver, effects)
     })
   }
 
   departed(member: string, nowMs: number): Promise<Effects> {
     return this.#queue(async () => {
       this.#sender.departed(member)
-      const hearing = this.#members.get(member)
-      hearing?.departed(nowMs)
-      return hearing === undefined ? [] : this.#settled(hearing, [])
-    })
-  }
-
-  /** A member is reachable again, after it or we reconnected. Asks it for the frames that we missed. */
-  returned(member: string, nowMs: number): Promise<Effects> {
-    return this.#queue(async () => {
-      const hearing = this.#members.get(member)
-      return hearing === undefined ? [] : this.#settled(hearing, hearing.returned(nowMs))
+      const receiver = this.#members.get(member)
+      receiver?.departed(nowMs)
+      return receiver === undefined ? [] : this.#settled(receiver, [])
     })
   }
 
@@ -102,10 +95,10 @@ export class GroupSession {
       if (message === undefined) return [drop(from, 'malformed')]
       if (!meant) return [drop(from, 'wrong-room')]
       if (from === this.#self) return [drop(from, 'not-a-member')]
-      const hearing = this.#hearing(from, nowMs)
+      const receiver = this.#receiver(from, nowMs)
       const effects =
-        hearing.presence === 'early' ? hearing.wait(message) : await this.#service(from, message, nowMs)
-      return this.#settled(hearing, effects)
+        receiver.presence === 'early' ? receiver.wait(message) : await this.#service(from, message, nowMs)
+      return this.#settled(receiver, effects)
     })
   }
 
@@ -119,9 +112,9 @@ export class GroupSession {
       this.#openingBytes -= ours.length
       const frame = readFrame(ours)
       if (frame === undefined) return [drop(from, 'malformed')]
-      const hearing = this.#members.get(from)
-      if (hearing === undefined || hearing.presence === 'early') return [drop(from, 'not-a-member')]
-      return this.#settled(hearing, await hearing.frame(frame, nowMs))
+      const receiver = this.#members.get(from)
+      if (receiver === undefined || receiver.presence === 'early') return [drop(from, 'not-a-member')]
+      return this.#settled(receiver, await receiver.frame(frame, nowMs))
     })
   }
 
@@ -129,11 +122,11 @@ export class GroupSession {
   wake(nowMs: number): Promise<Effects> {
     return this.#queue(async () => {
       const effects: BroadcastEffect[] = []
-      for (const hearing of [...this.#waking]) {
-        effects.push(...this.#settled(hearing, await hearing.wake(nowMs)))
-        if (!hearing.isOver(nowMs)) continue
-        this.#members.delete(hearing.from)
-        this.#waking.delete(hearing)
+      for (const receiver of [...this.#waking]) {
+        effects.push(...this.#settled(receiver, receiver.wake(nowMs)))
+        if (!receiver.isOver(nowMs)) continue
+        this.#members.delete(receiver.from)
+        this.#waking.delete(receiver)
       }
       return effects
     })
@@ -144,7 +137,7 @@ export class GroupSession {
     this.#closed = true
     this.#calls = this.#calls.then(() => {
       this.#sender.erase()
-      for (const hearing of this.#members.values()) hearing.erase()
+      for (const receiver of this.#members.values()) receiver.erase()
       this.#members.clear()
       this.#waking.clear()
     })
@@ -156,7 +149,7 @@ export class GroupSession {
     return answer
   }
 
-  #hearing(member: string, nowMs: number): BroadcastReceiver {
+  #receiver(member: string, nowMs: number): BroadcastReceiver {
     const known = this.#members.get(member)
     if (known !== undefined) return known
     const made = new BroadcastReceiver(this.#place, member, this.#budget, nowMs)
@@ -165,24 +158,13 @@ export class GroupSession {
   }
 
   async #service(from: string, message: ServiceMessage, nowMs: number): Promise<Effects> {
-    const hearing = this.#hearing(from, nowMs)
-    switch (message.kind) {
-      case 'unicast':
-      case 'key':
-      case 'resent':
-        return hearing[message.kind](message, nowMs)
-      case 'complete':
-        return hearing.complete(nowMs)
-      case 'want':
-        return [this.#sender.wanted(from, message.id) ?? drop(from, 'unwanted')]
-      case 'missed':
-        return this.#sender.resend(from, message) ?? [drop(from, 'not-a-member')]
-    }
+    if (message.kind === 'key') return this.#receiver(from, nowMs).key(message, nowMs)
+    return [this.#sender.wanted(from, nowMs) ?? drop(from, 'unwanted')]
   }
 
-  #settled(hearing: BroadcastReceiver, effects: Effects): Effects {
-    if (hearing.wakeAtMs === undefined) this.#waking.delete(hearing)
-    else this.#waking.add(hearing)
+  #settled(receiver: BroadcastReceiver, effects: Effects): Effects {
+    if (receiver.wakeAtMs === undefined) this.#waking.delete(receiver)
+    else this.#waking.add(receiver)
     return effects
   }
 }

@@ -10,12 +10,8 @@ import { CLASSES, pad, unpad } from './padding.ts'
 /** Numbers are never reused, and differ from those of unencrypted data. */
 export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag
 export const SERVICE = {
-  unicast: 0xb2, // 32 room tag + 8 key id + 4 counter of the mark + the padded data
   key: 0xb3, // 32 room tag + 8 key id + 4 counter + the padded chain key
   want: 0xb4, // 32 room tag + 8 key id + 4 counter + padding
-  missed: 0xb5, // 32 room tag + 8 key id + 4 counter of the next expected frame + padding
-  resent: 0xb6, // 32 room tag + 8 key id + 4 counter + ciphertext + 16 tag
-  complete: 0xb7, // 32 room tag + 12 zeros + padding
 } as const
 export type ServiceKind = keyof typeof SERVICE
 
@@ -30,9 +26,6 @@ export interface Position {
   readonly id: Uint8Array
   readonly counter: number
 }
-
-/** Used if the sender had no generation, or did not give it to the receiver. */
-export const NO_MARK: Position = { id: new Uint8Array(KEY_ID_BYTES), counter: 0 }
 
 export interface SealedFrame extends Position {
   readonly sealed: Uint8Array
@@ -60,7 +53,7 @@ export function writeFrame(position: Position, sealed: Uint8Array): Uint8Array {
 export function readFrame(bytes: Uint8Array): SealedFrame | undefined {
   if (bytes[0] !== SEALED_FRAME) return undefined
   const sealed = bytes.subarray(SEALED_HEADER_BYTES)
-  return isSealedSize(sealed) ? { ...readPosition(bytes, 1), sealed } : undefined
+  return CLASSES.includes(sealed.length - SIZES.tag) ? { ...readPosition(bytes, 1), sealed } : undefined
 }
 
 export function writeService(
@@ -69,26 +62,15 @@ export function writeService(
   position: Position,
   body: Uint8Array = new Uint8Array(),
 ): Uint8Array {
-  // A resent frame was padded before it was encrypted.
-  const padded = kind === 'resent' ? body : pad(body)
-  return concat([Uint8Array.of(SERVICE[kind]), tag, writePosition(position), padded])
+  return concat([Uint8Array.of(SERVICE[kind]), tag, writePosition(position), pad(body)])
 }
 
 export function readService(bytes: Uint8Array): ServiceMessage | undefined {
   const kind = kindOf(bytes)
   if (kind === undefined) return undefined
-  const body = readBody(kind, bytes.subarray(SERVICE_HEADER_BYTES))
-  return body && { kind, ...readPosition(bytes, POSITION_AT), body }
-}
-
-function readBody(kind: ServiceKind, bytes: Uint8Array): Uint8Array | undefined {
-  if (kind === 'resent') return isSealedSize(bytes) ? bytes.slice() : undefined
-  const body = unpad(bytes)
-  return kind === 'unicast' || body?.length === (kind === 'key' ? SIZES.hash : 0) ? body : undefined
-}
-
-function isSealedSize({ length }: Uint8Array): boolean {
-  return CLASSES.includes(length - SIZES.tag)
+  const body = unpad(bytes.subarray(SERVICE_HEADER_BYTES))
+  if (body?.length !== (kind === 'key' ? SIZES.hash : 0)) return undefined
+  return { kind, ...readPosition(bytes, POSITION_AT), body }
 }
 
 /** Returns the room tag of a service message. Undefined if it is no message of broadcasts. */

@@ -16,11 +16,6 @@ export const LENGTH_BYTES = 2
 export const BROADCAST_BYTES_MAX = PADDED_BYTES_MAX - LENGTH_BYTES
 
 /**
- * With up to this many others, a broadcast goes to each over its link. That takes fewer messages than a new key. Above: sender keys, and
- * one frame for all.
- */
-export const BROADCAST_PAIRWISE_MAX = 4
-/**
  * A sender's key is replaced after this time, or after this many broadcasts: three minutes of the busiest sender. After that, a stolen key
  * is useless. The new key costs a message to each member.
  */
@@ -36,33 +31,29 @@ export const BROADCAST_STEPS_MIN = 8
 /** Keys of one sender that are kept for late frames, and ids of erased ones. Above: the oldest is erased. */
 export const BROADCAST_GENERATIONS_KEPT = 8
 /**
- * After a message over a link, frames that were sent before it can still arrive this long. Clients hold broadcasts for 3 s after a
- * reconnect. Later frames are dropped, and their keys are erased.
+ * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
+ * broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
  */
-export const BROADCAST_ORDER_MS = 5_000
-/** How long a frame waits for its key. Members that come at once make handshakes with each other first. After that: `no-key`. */
-export const BROADCAST_HELD_MS = 30_000
+export const BROADCAST_REPLACED_MS = 5_000
+/**
+ * How long a frame waits for its key, which takes another path and may be a little slower. Then the frame is dropped as `no-key`, and the
+ * receiver asks for the key. The wait is short because the host cannot repair the loss before it sees the drop.
+ */
+export const BROADCAST_HELD_MS = 2_000
+/** How long a service message waits for the room to announce its sender. After that: `not-a-member`. */
+export const BROADCAST_EARLY_MS = 30_000
 /** Frames of one sender that wait for keys: the burst of a busy sender while a link is made. */
 export const BROADCAST_HELD_MAX = 128
 /** All waiting bytes in one room: half of what one socket can send at once. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
 /** Frames that wait for decryption: a second of one socket at its full rate. Above: `overloaded`. */
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
-/** The receiver asks for a missing key after this time, because the key may be on its way. */
-export const BROADCAST_ASK_MS = 2_000
-/** Time until it asks the same sender again. The answer takes as long as the key itself. */
+/** The shortest time between two key requests to the same sender. The answer can take as long as the key itself. */
 export const BROADCAST_ASK_AGAIN_MS = 10_000
+/**
+ * The shortest time between two answers to the key requests of one member. Faster requests are dropped as `unwanted`. A member that lost
+ * our last answer is never refused, because even a new session waits `BROADCAST_HELD_MS` before it asks.
+ */
+export const BROADCAST_ANSWER_AGAIN_MS = BROADCAST_HELD_MS / 2
 /** Messages of a member that left are accepted for this long, because its link may still deliver some. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
-/**
- * A sender keeps its frames this long, for members that reconnect. That covers the 45 s after which an absent member departs. Above the
- * number or the bytes: the oldest is dropped, and a member that missed it does not get it.
- */
-export const BROADCAST_KEPT_MS = 60_000
-export const BROADCAST_KEPT_MAX = 1_024
-export const BROADCAST_KEPT_BYTES_MAX = MIB
-/**
- * After a reconnect, a sender's new frames wait this long for the missed ones. Then they are delivered, and the missed ones are not.
- * When a whole room reconnects on busy machines, an answer can take 15 s.
- */
-export const BROADCAST_CATCH_UP_MS = 25_000

@@ -7,11 +7,6 @@ export type BroadcastEffect =
   | { readonly kind: 'toMember'; readonly member: string; readonly bytes: Uint8Array }
   /** Send this as a broadcast frame of the room. */
   | { readonly kind: 'toRoom'; readonly payload: Uint8Array }
-  | {
-      readonly kind: 'deliver'
-      readonly from: string
-      readonly data: Uint8Array
-      /** `link`: from the member's link. `room`: through the room. */
-      readonly by: 'link' | 'room'
-    }
+  | { readonly kind: 'deliver'; readonly from: string; readonly data: Uint8Array }
+  /** A frame or a service message of this sender was discarded. */
   | { readonly kind: 'drop'; readonly from: string; readonly reason: BroadcastDrop }
