@@ -36,6 +36,10 @@ const RETRY_MS = 2_000
 /** Messages that the application handled within this time are deleted together. */
 const DELETE_TOGETHER_MS = 20
 
+interface FinishedMessage extends InboxMessage {
+  readonly state: 'read' | 'failed'
+}
+
 interface Batch {
   readonly changes: Changes
   readonly messages: InboxMessage[]
@@ -55,7 +59,7 @@ export class EnvelopeReader {
   #isReading = false
   #isClosed = false
   #nextOrder = 0
-  #handled: InboxMessage[] = []
+  #handled: FinishedMessage[] = []
 
   constructor(
     state: MailState,
@@ -109,10 +113,9 @@ export class EnvelopeReader {
       (message) => {
         const { from, id, data } = message
         this.#waiting.delete(keyOf(from, id))
-        const handled = this.#outlet.deliver({ from, id: toBase64url(id), data, via: 'mailbox' })
-        if (handled !== undefined) return handled.then(() => this.#deleteSoon(message))
-        this.#deleteSoon(message)
-        return undefined
+        return this.#outlet
+          .deliver({ from, id: toBase64url(id), data, via: 'mailbox' })
+          .then((isHandled) => this.#deleteSoon({ ...message, state: isHandled ? 'read' : 'failed' }))
       },
     )
   }
@@ -220,7 +223,7 @@ export class EnvelopeReader {
     senders.add(from)
   }
 
-  #deleteSoon(message: InboxMessage): void {
+  #deleteSoon(message: FinishedMessage): void {
     this.#handled.push(message)
     if (this.#handled.length === 1) setTimeout(() => void this.#deleteHandled(), DELETE_TOGETHER_MS)
   }
@@ -232,11 +235,11 @@ export class EnvelopeReader {
   }
 
   /** If the storage fails, the deletion is tried again. If the client ends before, the next run delivers the messages again. */
-  async #delete(messages: readonly InboxMessage[]): Promise<void> {
+  async #delete(messages: readonly FinishedMessage[]): Promise<void> {
     const changes: Changes = new Map()
-    for (const { order, from, id } of messages) {
+    for (const { order, from, id, state } of messages) {
       changes.set(numbered(IN, order), undefined)
-      this.#state.addReceipt(from, { id, state: 'read' }, changes)
+      this.#state.addReceipt(from, { id, state }, changes)
     }
     if (!(await this.#commit(changes))) {
       this.#handled.push(...messages)

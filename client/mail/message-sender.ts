@@ -151,10 +151,10 @@ export class MessageSender {
     }
   }
 
-  /** A message that the peer has read no longer keeps later ones off the link. */
+  /** A message that the peer has read or refused no longer keeps later ones off the link. */
   receiptCame({ to, id, state }: MailReceipt): void {
     for (const line of [...this.#lines.values()]) {
-      if (state !== 'read' || line.to !== to || !line.unread.has(id)) continue
+      if (state === 'delivered' || line.to !== to || !line.unread.has(id)) continue
       forgetBefore(line, id)
       line.unread.delete(id)
       this.#advance(line)

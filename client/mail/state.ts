@@ -187,7 +187,7 @@ export class MailState {
     return [...this.#receipts.keys()]
   }
 
-  /** `read` replaces `delivered`, because it implies it. */
+  /** `read` and `failed` replace `delivered`, because they are final. */
   addReceipt(id: PeerId, receipt: MailReceipt, changes: Changes): void {
     const receipts = [...this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id)), receipt]
     this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)

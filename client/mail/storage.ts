@@ -164,7 +164,7 @@ export function unpackPeer(bytes: Uint8Array): PeerRecord | undefined {
   })
 }
 
-const STATES: readonly ReceiptState[] = ['delivered', 'read']
+const STATES: readonly ReceiptState[] = ['delivered', 'read', 'failed']
 
 export function packReceipts(receipts: readonly MailReceipt[]): Uint8Array {
   const to = new Writer(1 + receipts.length * (1 + MESSAGE_ID_BYTES)).u8(VERSION)

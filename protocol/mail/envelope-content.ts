@@ -5,7 +5,7 @@ import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
 export const MESSAGE_ID_BYTES = 16
 export const ACCESS_KEY_BYTES = 32
 
-export type ReceiptState = 'delivered' | 'read'
+export type ReceiptState = 'delivered' | 'read' | 'failed'
 
 export interface MailMessage {
   readonly id: Uint8Array
@@ -35,7 +35,7 @@ export interface Content {
 }
 
 const SECTION = { message: 1, part: 2, receipts: 3, card: 4 } as const
-const STATES = { delivered: 1, read: 2 } as const
+const STATES = { delivered: 1, read: 2, failed: 3 } as const
 const SECTION_BYTES = 5
 /** Without the data. */
 const MESSAGE_BYTES = MESSAGE_ID_BYTES + 8
@@ -117,7 +117,7 @@ function readPart(from: Reader): MailPart {
 function readReceipts(from: Reader, receipts: MailReceipt[]): void {
   while (from.remaining > 0) {
     const number = from.u8()
-    const state = number === STATES.delivered ? 'delivered' : number === STATES.read ? 'read' : undefined
+    const state = (Object.keys(STATES) as ReceiptState[]).find((state) => STATES[state] === number)
     if (state === undefined) throw new WireError('bad-value')
     receipts.push({ state, id: from.bytes(MESSAGE_ID_BYTES) })
   }

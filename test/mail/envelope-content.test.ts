@@ -17,7 +17,7 @@ const part = fc
   })
   .map(({ more, ...rest }) => ({ ...rest, count: Math.min(0xffff, rest.index + 1 + more) }))
 const receipts = fc.array(
-  fc.record({ id: bytes(16), state: fc.constantFrom<content.ReceiptState>('delivered', 'read') }),
+  fc.record({ id: bytes(16), state: fc.constantFrom<content.ReceiptState>('delivered', 'read', 'failed') }),
   { minLength: 1, maxLength: 5 },
 )
 const some = fc.record({ receipts, card: bytes(32) }, { requiredKeys: [] })

@@ -5,6 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { hostOf } from '../../client/core/features/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
 import { MAIL_LINK_STALL_MS } from '../../protocol/mail/device-limits.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -81,6 +82,33 @@ describe('mail and links', () => {
     resume()
     await alice.mail.send('next', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['stalled', 'next'])
+  })
+
+  it('mail survives a restart although a link brought a copy that no listener had handled', async () => {
+    const [alice, identity] = [await open(), anIdentity()]
+    const bob = await openMailPeer(realEdge.url, identity)
+    bob.stopListening()
+    await hasMailbox(bob)
+    await meet(alice, bob)
+    // The link delivers the message, but its acknowledgement is lost.
+    const { send } = PeerLink.prototype
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+      const via = await send.call(this, lane, ...rest)
+      if (lane === 'control') throw new WaypostError('peer-unreachable', 'the peer left')
+      return via
+    })
+    expect((await alice.mail.send('important', { to: bob.id })).via).toBe('mailbox')
+    await expect.poll(() => bob.status()?.inbox).toBe(1)
+    await bob.waypost.close()
+    await expect.poll((await openMailPeer(realEdge.url, identity)).messages).toEqual(['important'])
+  })
+
+  it('mail that the schema of its channel refuses gets a failed receipt', async () => {
+    const [alice, bob] = [await open(), await open()]
+    bob.waypost.channel('mail', { schema: { '~standard': { validate: () => ({ issues: [] }) } } })
+    const { id } = await alice.mail.send('invalid', { to: bob.id })
+    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to: bob.id, state: 'failed' })
+    expect([bob.messages(), bob.status()?.inbox]).toEqual([[], 0])
   })
 
   it('a stalled link to a peer without a mailbox still delivers the message', {

@@ -45,9 +45,33 @@ export interface Handling {
 /** For datagrams and frames, whose senders wait for no answer. */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
-/** For mail and private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
+/** For private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
 export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
   return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
+}
+
+/**
+ * Wraps a `Handling`. The promise resolves to true when a listener has handled the message, and to false if it is refused. A message that
+ * only waits for a listener is finished without having been accepted, and that does not count.
+ */
+export function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
+  const { promise, resolve } = Promise.withResolvers<boolean>()
+  let isWithListener = false
+  const handling: Handling = {
+    accept() {
+      isWithListener = true
+      inner.accept()
+    },
+    refuse(reason) {
+      resolve(false)
+      inner.refuse(reason)
+    },
+    finish() {
+      if (isWithListener) resolve(true)
+      inner.finish()
+    },
+  }
+  return [handling, promise]
 }
 
 export interface ReceivedMessage {

@@ -32,17 +32,17 @@ export interface AwayHandler {
   send(message: OutgoingMessage): Promise<Receipt>
   /**
    * Returns false if the message has been received before. Called for messages that a link brought. A new message whose id begins with
-   * an odd byte is passed on to the other tabs of the identity.
+   * an odd byte is passed on to the other tabs of the identity. `handled` settles like the result of `MessageOutlet.deliver`.
    */
-  isNew(from: PeerId, id: Uint8Array, data: Uint8Array, via: Via): Promise<boolean>
+  isNew(from: PeerId, id: Uint8Array, data: Uint8Array, via: Via, handled: Promise<boolean>): Promise<boolean>
   /** The peer has left, and its link delivers nothing for now. */
   peerLeft(peer: PeerId): void
 }
 
 /** Implemented by the core. */
 export interface MessageOutlet {
-  /** Gives the application a message. Resolves when it has handled the message. Returns undefined if it has done so already. */
-  deliver(message: ReceivedMessage): Promise<unknown> | undefined
+  /** Gives the application a message. Resolves to true when a listener has handled it, and to false if the client refuses it. */
+  deliver(message: ReceivedMessage): Promise<boolean>
   /** Resolves to true if any tab of the identity has blocked the peer. */
   isBlocked(peer: PeerId): Promise<boolean>
   /** Tells the application what became of a message that it sent. */
