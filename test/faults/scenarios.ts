@@ -262,12 +262,13 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       const onLaptop = nemesis.random.shuffled([
         () => nemesis.reload(laptop),
         () => nemesis.reload(laptop),
-        () => nemesis.crash(script, 1),
         () => nemesis.isolate(laptop, 8),
         () => nemesis.freeze(laptop, 6),
       ])
       const disturbLaptop = async () => {
         for (const inject of onLaptop) await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
+        // After a reload the script leads the device's mail, and a Node process keeps that role until it ends. So it crashes last.
+        await nemesis.crash(script, 1)
       }
       await Promise.all([
         disturbLaptop(),
