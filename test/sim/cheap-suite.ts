@@ -34,7 +34,7 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
 }
 
 /** A public key is its first 32 bytes. */
-const nameOf = (publicKey: Uint8Array) => publicKey.subarray(0, SIZES.hash)
+const nameOf = (publicKey: Uint8Array) => publicKey.slice(0, SIZES.hash)
 
 function aeadKey(key: Uint8Array): AeadKey {
   return {
@@ -52,7 +52,11 @@ function aeadKey(key: Uint8Array): AeadKey {
   }
 }
 
-export function cheapSuite(random: (length: number) => Uint8Array): Suite {
+export type KeySizes = Readonly<
+  Record<'kemPublicKey' | 'kemCiphertext' | 'signaturePublicKey' | 'signature', number>
+>
+
+export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySizes = SIZES): Suite {
   const toy = toySuite(random)
   return {
     ...toy,
@@ -64,27 +68,27 @@ export function cheapSuite(random: (length: number) => Uint8Array): Suite {
     aead: { key: async (key) => aeadKey(key) },
     kem: {
       async keyPair(seed) {
-        const publicKey = checksum([seed], SIZES.kemPublicKey)
+        const publicKey = checksum([seed], sizes.kemPublicKey)
         return {
           publicKey,
           decapsulate: async (ciphertext) => checksum([nameOf(publicKey), nameOf(ciphertext)]),
         }
       },
       async encapsulate(publicKey) {
-        const ciphertext = checksum([random(8)], SIZES.kemCiphertext)
+        const ciphertext = checksum([random(8)], sizes.kemCiphertext)
         return { ciphertext, sharedSecret: checksum([nameOf(publicKey), nameOf(ciphertext)]) }
       },
     },
     signatures: {
       async signingKey(seed) {
-        const publicKey = checksum([seed], SIZES.signaturePublicKey)
+        const publicKey = checksum([seed], sizes.signaturePublicKey)
         return {
           publicKey,
-          sign: async (context, message) => checksum([nameOf(publicKey), context, message], SIZES.signature),
+          sign: async (context, message) => checksum([nameOf(publicKey), context, message], sizes.signature),
         }
       },
       verify: async (publicKey, context, message, signature) =>
-        signature.length === SIZES.signature &&
+        signature.length === sizes.signature &&
         equalBytes(checksum([nameOf(publicKey), context, message]), nameOf(signature)),
     },
   }

@@ -10,6 +10,7 @@ import { relative } from 'node:path'
 import { compileFunction } from 'node:vm'
 import { build, type Plugin } from 'esbuild'
 import { root } from '../../../scripts/paths.ts'
+import type { KeySizes } from '../cheap-suite.ts'
 
 /** A `let` at the top of a module, and a `const` there that holds a mutable collection. Its declaration must fit on one line. */
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
@@ -31,8 +32,22 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
 ]
 
+/** Post-quantum keys and signatures have kilobytes. The simulation shrinks them, because copying them would take a tenth of its time. */
+export const KEY_SIZES: KeySizes = {
+  kemPublicKey: 32,
+  kemCiphertext: 32,
+  signaturePublicKey: 32,
+  signature: 64,
+}
+
+function sourceOf(path: string): string {
+  const source = readFileSync(path, 'utf8')
+  if (!path.endsWith('/crypto/suite.ts')) return source
+  return `${source}\nObject.assign(SIZES, ${JSON.stringify(KEY_SIZES)})`
+}
+
 function withSwappableState(path: string): string {
-  const source = readFileSync(path, 'utf8').replace(COLLECTION, 'let $1')
+  const source = sourceOf(path).replace(COLLECTION, 'let $1')
   const variables = [...source.matchAll(VARIABLE)]
   if (variables.length === 0) return source
   const each = (statement: (name: string, initial: string) => string) =>

@@ -230,6 +230,12 @@ export class Contract implements Observer {
       broken('presence went back', `from ${known.peer?.presence.version} to ${peer.presence.version}`)
     if (event === 'join') known.joinedAtMs = this.#nowMs
     if (event === 'leave') this.#checkLeave(visit, other, known, broken)
+    const { page } = visit.client
+    if (
+      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SLACK_MS &&
+      !this.#faults.troubled([page], known.reconnectingSinceMs)
+    )
+      broken('late leave', 'came when the peer had been reconnecting for longer than the grace period')
     const isReconnecting = event !== 'leave' && stateOf(peer) === 'reconnecting'
     known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
     known.peer = event === 'leave' ? undefined : peer
@@ -264,10 +270,9 @@ export class Contract implements Observer {
       !this.#faults.troubled(pages, nowMs - PROMPTLY_MS)
     )
       broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
-    else if (
-      hasSteadyDirectPath(...pages, Math.max(nowMs - STEADY_MS)) &&
-      known.joinedAtMs < nowMs - STEADY_MS
-    )
+    else if (known.reconnectingSinceMs > graceBeganAtMs)
+      broken('grace period cut short', 'came before the peer had been reconnecting for the grace period')
+    else if (hasSteadyDirectPath(...pages, nowMs - STEADY_MS) && known.joinedAtMs < nowMs - STEADY_MS)
       broken('leave despite a direct link', 'came while the direct connection worked')
   }
 

@@ -5,6 +5,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
 import { cheapSuite, checksum } from '../cheap-suite.ts'
+import { KEY_SIZES } from './bundle.ts'
 import { FakeHeaders, FakeRequest, FakeResponse } from './http.ts'
 import { FakeWebSocket, fakeFetch } from './network.ts'
 import { currentRealm, type Realm, registerModuleState, type Timer } from './realm.ts'
@@ -21,7 +22,7 @@ function delayed<Result>(result: Promise<Result>): Promise<Result> {
 }
 
 function toyCrypto(): Suite {
-  const suite = cheapSuite((length) => realm().random.bytes(length))
+  const suite = cheapSuite((length) => realm().random.bytes(length), KEY_SIZES)
   const { hash, aead, signatures } = suite
   return {
     ...suite,

@@ -1,0 +1,39 @@
+// The short form of the simulation of whole clients. `npm run test:long -- core --clients 100000` is the long one.
+
+import { expect, it } from 'vitest'
+import { failingSeeds, playClients } from './schedules.ts'
+
+async function violationsOf(seeds: readonly number[]): Promise<string[]> {
+  const violations: string[] = []
+  for (const seed of seeds) {
+    const { violation } = await playClients(seed)
+    if (violation !== undefined) violations.push(`seed ${seed}: ${violation.join(': ')}`)
+  }
+  return violations
+}
+
+const seedsFrom = (first: number, count: number) => Array.from({ length: count }, (_, at) => first + at)
+
+it('keeps the delivery guarantees in 30 random schedules of whole clients', async () => {
+  expect(await violationsOf(seedsFrom(1, 30))).toEqual([])
+})
+
+it('keeps the delivery guarantees in 200 more schedules', { tags: ['slow'], timeout: 180_000 }, async () => {
+  expect(await violationsOf(seedsFrom(31, 200))).toEqual([])
+})
+
+it('keeps the delivery guarantees in the schedules that once failed', { tags: ['slow'] }, async () => {
+  expect(await violationsOf(failingSeeds())).toEqual([])
+})
+
+it('plays the same schedule for the same seed, whatever was played before', async () => {
+  const traceOf = async (seed: number) => {
+    const lines: string[] = []
+    const { counts } = await playClients(seed, (line) => lines.push(line))
+    return { lines, counts }
+  }
+  const first: object[] = []
+  for (const seed of seedsFrom(1, 8)) first.push(await traceOf(seed))
+  for (const seed of seedsFrom(1, 8).reverse()) expect(await traceOf(seed)).toEqual(first[seed - 1])
+  expect(first[0]).not.toEqual(first[1])
+})
