@@ -50,8 +50,8 @@ export interface Message extends MessagePlan {
   readonly from: Visit
   /** The peers that it was meant for, with their last visit to the room at that time. */
   readonly audience: readonly Visit[]
-  /** True if the room was connected and had no other peers. */
-  readonly wasRoomEmpty: boolean
+  /** True if the room was connected and had no other peers when the call began or resolved. */
+  wasRoomEmpty: boolean
   readonly receivers: Set<Client>
   readonly call: Call
 }
@@ -226,13 +226,17 @@ export class Visit {
     const { kind, to, channel, priority, timeoutMs } = plan
     const number = messages.length
     const audience = (to ? [to] : room.peers).map(({ id }) => clients.get(id)?.lastVisit(this.name) as Visit)
-    const wasRoomEmpty = room.state === 'joined' && room.peers.length === 0
+    const isEmpty = () => room.state === 'joined' && room.peers.length === 0
+    const wasEmpty = isEmpty()
     const target = to ? audience[0]?.client.page.name : 'everyone'
     const what = `${kind} #${number} to ${target} (${this.name}, ${channel}, ${priority})`
     // A stream is opened, written and closed, and each step has its own timeout.
     const limitMs = kind === 'stream' ? 3 * DEFAULT_TIMEOUT_MS : (timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    const call = client.call(what, limitMs, () => this.#transmit(number, plan))
-    messages.push({ ...plan, number, from: this, audience, wasRoomEmpty, receivers: new Set(), call })
+    const call = client.call(what, limitMs, () => this.#transmit(number, plan), () => {
+      message.wasRoomEmpty = wasEmpty || isEmpty()
+    })
+    const message: Message = { ...plan, number, from: this, audience, wasRoomEmpty: false, receivers: new Set(), call }
+    messages.push(message)
   }
 
   async #transmit(number: number, plan: MessagePlan): Promise<void> {
@@ -262,8 +266,7 @@ export class Visit {
     this.joinedAtMs = this.client.nowMs
     for (const peer of room.peers) observer.peerEvent(this, 'join', peer)
     for (const event of ['join', 'update', 'leave', 'missed'] as const)
-      if (event !== 'missed' || HAS_MISSED(room))
-        room.on(event as 'join', (peer) => observer.peerEvent(this, event, peer))
+      room.on(event, (peer) => observer.peerEvent(this, event, peer))
     room.on('state', (state, error) => {
       this.client.log(`${this.name} is ${state} ${error?.message ?? ''}`)
       if (state !== 'closed' || this.endedAtMs !== NEVER) return
@@ -308,14 +311,5 @@ export class Visit {
     if (observer.messages[number]?.bytes === length - 2) observer.received(this, number, from)
     else page.stage.violation('corrupted', `a stream ended at ${page.name} after ${length} bytes`)
     await stream.writable.close().catch((error) => this.client.log(`closing a stream fails: ${error}`))
-  }
-}
-
-function HAS_MISSED(room: Room<Presence>): boolean {
-  try {
-    room.on('missed' as 'join', () => {})()
-    return true
-  } catch {
-    return false
   }
 }

@@ -4,6 +4,7 @@
 // such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
 
 import type { Peer } from '../../../client/core/api/types.ts'
+import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/limits.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
 import {
@@ -29,6 +30,7 @@ const PROGRESS_MS = 10_000
 const STEADY_MS = 20_000
 /** A page that dies without closing its socket is noticed when it has missed its pings, and a member asks the room about it. */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
+const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
 
 export type Unmet = readonly [rule: string, what: string]
 
@@ -46,7 +48,6 @@ interface Acquaintance {
   readonly lastNumbers: Map<string, number>
 }
 
-const stateOf = (peer: Peer<Presence>) => (peer as { state?: string }).state ?? 'connected'
 const nameOf = ({ client }: Visit) => client.page.name
 
 export class Contract implements Observer {
@@ -178,30 +179,33 @@ export class Contract implements Observer {
       }
   }
 
-  #mayFail({ call, from, audience, workMs }: Message): boolean {
+  /** A message to everyone may fail only if no member at all could be expected to confirm it. */
+  #mayFail(message: Message): boolean {
+    const { from, audience, call } = message
+    if (from.endedAtMs <= call.settledAtMs) return true
+    if (audience.length > 0) return audience.every((visit) => this.#mayFailFor(visit, message))
+    // The client may have known of members that it had not announced yet.
+    const others = [...this.clients.values()].flatMap(({ visits }) => visits)
+    return others.some((visit) => visit.name === from.name && this.#mayFailFor(visit, message))
+  }
+
+  #mayFailFor(receiver: Visit, { call, from, workMs }: Message): boolean {
     const { startedAtMs, settledAtMs, error, timeoutMs } = call
-    const pages = [from, ...audience].map(({ client }) => client.page)
-    const parted = (visit: Visit, other: Visit) =>
-      visit.endedAtMs <= settledAtMs ||
+    const pages = [from.client.page, receiver.client.page]
+    const sawLeave = (visit: Visit, other: Visit) =>
       this.#acquaintance(visit, other.client).leftAtMs.some(
         (atMs) => atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
       )
-    const wasReplaced = ({ client, name }: Visit) =>
-      client.visits.some(
-        (visit) =>
-          (visit.name === name &&
-            visit.endedAtMs <= settledAtMs &&
-            this.#faults.troubled(pages, visit.endedAtMs - PROMPTLY_MS)) ||
-          (visit.name === name && Math.abs(visit.endedAtMs - startedAtMs) <= PROMPTLY_MS),
-      )
-    if (from.endedAtMs <= settledAtMs) return true
-    if (audience.some((visit) => parted(visit, from) || parted(from, visit) || wasReplaced(visit)))
-      return true
+    // One of the two may not know yet that the other has left and joined again.
+    const isNews = ({ name, endedAtMs }: Visit) =>
+      name === from.name &&
+      endedAtMs <= settledAtMs &&
+      (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
+    if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
+    if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
     if (error?.code !== 'timeout') return false
-    return (
-      timeoutMs < PROGRESS_MS + workMs ||
-      this.#faults.troubled(pages, settledAtMs - PROGRESS_MS - workMs, settledAtMs)
-    )
+    const patienceMs = PROGRESS_MS + workMs
+    return timeoutMs < patienceMs || this.#faults.troubled(pages, settledAtMs - patienceMs, settledAtMs)
   }
 
   // ---- membership and presence -----------------------------------------------------------------------------------------
@@ -212,9 +216,10 @@ export class Contract implements Observer {
     const what = `${event}(${other.page.name}) in ${visit.name}`
     const broken = (rule: string, how: string) =>
       this.#stage.violation(rule, `${what} at ${nameOf(visit)} ${how}`)
-    this.#stage.log?.(nameOf(visit), `event ${what}: ${stateOf(peer)}, presence ${peer.presence.version}`)
+    this.#stage.log?.(nameOf(visit), `event ${what}: ${peer.state}, presence ${peer.presence.version}`)
     this.#stage.count(`events: ${event}`)
-    if (visit.endedAtMs !== NEVER) return broken('event grammar', 'came after the room was closed')
+    if (visit.room?.state === 'closed') broken('event grammar', 'came after the room was closed')
+    if (visit.endedAtMs !== NEVER) return
     if (event === 'missed') {
       known.missedAtMs = this.#nowMs
       if (!this.#mayMiss(visit, other))
@@ -236,7 +241,7 @@ export class Contract implements Observer {
       !this.#faults.troubled([page], known.reconnectingSinceMs)
     )
       broken('late leave', 'came when the peer had been reconnecting for longer than the grace period')
-    const isReconnecting = event !== 'leave' && stateOf(peer) === 'reconnecting'
+    const isReconnecting = event !== 'leave' && peer.state === 'reconnecting'
     known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
     known.peer = event === 'leave' ? undefined : peer
     this.#changed.add(visit)
@@ -263,14 +268,20 @@ export class Contract implements Observer {
       ({ name, endedAtMs }) => name === visit.name && endedAtMs !== NEVER,
     )
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
-    if (other.lastVisit(visit.name)?.endedAtMs !== NEVER) return
+    const theirs = other.lastVisit(visit.name)
+    if (!theirs?.isOpen) return
+    // A peer that has already dropped us says so over the direct link, and then we drop it too.
+    const { peer: us, leftAtMs } = this.#acquaintance(theirs, visit.client)
+    if (us === undefined && (leftAtMs.length > 0 || this.#faults.troubled(pages, visit.startedAtMs - PROMPTLY_MS, visit.joinedAtMs + PROMPTLY_MS))) return
+    // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
+    const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
       !this.#faults.troubled(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
       !this.#faults.troubled(pages, nowMs - PROMPTLY_MS)
     )
       broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
-    else if (known.reconnectingSinceMs > graceBeganAtMs)
+    else if (known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0))
       broken('grace period cut short', 'came before the peer had been reconnecting for the grace period')
     else if (hasSteadyDirectPath(...pages, nowMs - STEADY_MS) && known.joinedAtMs < nowMs - STEADY_MS)
       broken('leave despite a direct link', 'came while the direct connection worked')
@@ -315,7 +326,7 @@ export class Contract implements Observer {
   #checkView(visit: Visit): void {
     if (!visit.isOpen) return
     const describe = (peer: Peer<Presence>) =>
-      `${this.clients.get(peer.id)?.page.name} ${stateOf(peer)} ${peer.presence.version}`
+      `${this.clients.get(peer.id)?.page.name} ${peer.state} ${peer.presence.version}`
     const told = [...(this.#views.get(visit)?.values() ?? [])].flatMap(({ peer }) => peer ?? [])
     const listed = visit.room?.peers ?? []
     if (told.length === listed.length && told.every((peer) => listed.includes(peer))) return
@@ -335,7 +346,7 @@ export class Contract implements Observer {
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
       if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
-      if (stateOf(peer) !== 'connected')
+      if (peer.state !== 'connected')
         return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
       if (peer.presence.version !== other.room?.presence.version)
         return [
