@@ -2,7 +2,7 @@
 //
 // Invariants
 // 1. At most one session is current. Records are encrypted under no other.
-// 2. There is at most one handshake of ours and one of the peer at a time, and each ends: established or given up.
+// 2. There is at most one handshake of ours, and one of the peer on each path. Each ends: established or given up.
 // 3. A path has a number of the current session, or none.
 // 4. A message ends nothing that works, unless its sender proved the peer's keys.
 
@@ -28,7 +28,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #paths: PathKeys
   #session: SessionState | undefined
   #dial: Dial | undefined
-  #answer: Answer | undefined
+  /** By path. A peer that joins several rooms sends a first message with each join, but continues only one of them. */
+  readonly #answers = new Map<number, Answer>()
   /** The handshake that made the session. It is kept until the peer has M3 for sure. */
   #finished: { readonly task: number; readonly path: number } | undefined
   #isWanted = false
@@ -46,11 +47,12 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   /** True while a handshake or a join is under way. Records that cannot be opened yet may be openable after it. */
   get isBusy(): boolean {
-    return this.#dial !== undefined || this.#answer !== undefined || this.#paths.isJoining
+    return this.#dial !== undefined || this.#answers.size > 0 || this.#paths.isJoining
   }
 
   get wakeAtMs(): number | undefined {
-    const times = [this.#dial?.dueAtMs, this.#answer?.dueAtMs, this.#strandedAtMs, ...this.#paths.wakesAtMs()]
+    const times = [this.#dial?.dueAtMs, this.#strandedAtMs, ...this.#paths.wakesAtMs()]
+    for (const { dueAtMs } of this.#answers.values()) times.push(dueAtMs)
     if (this.#paths.relay !== undefined && !this.#isStale) times.push(this.#expiresAtMs)
     const due = times.filter((time) => time !== undefined)
     return due.length === 0 ? undefined : Math.min(...due)
@@ -100,14 +102,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       this.#endDial()
       this.#isWanted = true
     }
-    if (this.#answer?.path === id) this.#endAnswer()
+    this.#endAnswer(id)
     if (this.#finished?.path === id) this.#endFinished()
   }
 
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
-    if (!this.#isWanted || this.#dial !== undefined || this.#answer !== undefined || relay === undefined)
-      return
+    if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
+    // Each side may be answering a message that came with a join of the other. So the winner does not rely on a handshake in another room.
+    if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
   }
@@ -145,8 +148,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
         return ours === undefined ? this.#unexpected() : this.#feed(ours.task, bytes)
       }
-      case 'm3':
-        return this.#answer?.path === id ? this.#feed(this.#answer.task, bytes) : this.#unexpected()
+      case 'm3': {
+        const answer = this.#answers.get(id)
+        return answer === undefined ? this.#unexpected() : this.#feed(answer.task, bytes)
+      }
       case 'join':
       case 'accept':
         return this.#paths.receive(type, path, bytes, this.#session) ? undefined : this.#unexpected()
@@ -154,18 +159,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   #dialled(path: number, first: Uint8Array): void {
-    if (this.#answer?.path === path && equalBytes(this.#answer.first, first))
-      return this.#feed(this.#answer.task, first)
+    const known = this.#answers.get(path)
+    if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
       // Both sides started. The winner's handshake goes on, unless the peer seems not to hear it.
       if (this.#config.wins && this.#dial.tries <= KEYING_CROSSED_TRIES) return
-      // The winner keeps its own too: the loser gives up its own as soon as it hears the winner's.
-      if (!this.#config.wins) this.#endDial()
+      // The winner keeps its own too: the loser gives up its own as soon as it hears the winner's on the same path.
+      if (!this.#config.wins && this.#dial.path === path) this.#endDial()
       this.#isWanted = true // In case the peer's handshake fails.
     }
-    this.#endAnswer()
+    this.#endAnswer(path)
     const task = ++this.#tasks
-    this.#answer = { task, path, first, tries: 0 }
+    this.#answers.set(path, { task, path, first, tries: 0 })
     this.#emit({ kind: 'begin', task, as: 'answer', path })
     this.#feed(task, first)
   }
@@ -180,7 +185,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #result(task: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') this.#emit({ kind: 'drop', reason: result.reason })
     if (task === this.#dial?.task) return this.#dialResult(this.#dial, result, nowMs)
-    if (task === this.#answer?.task) return this.#answerResult(this.#answer, result, nowMs)
+    for (const answer of this.#answers.values())
+      if (task === answer.task) return this.#answerResult(answer, result, nowMs)
     if (task === this.#finished?.task) {
       if (result.kind === 'repeat') this.#transmit(this.#finished.path, result.bytes)
       return
@@ -195,7 +201,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'established':
         if (result.reply !== undefined) this.#transmit(dial.path, result.reply)
         this.#dial = undefined
-        this.#endAnswer()
+        // If both handshakes finish at once, the loser must still accept the winner's, so that both end up with the same keys.
+        if (this.#config.wins) this.#endAnswers()
         this.#endFinished()
         this.#finished = { task: dial.task, path: dial.path }
         return this.#adopt(dial, result.role, nowMs)
@@ -213,13 +220,13 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'repeat':
         return this.#transmit(answer.path, result.bytes)
       case 'established':
-        this.#endAnswer()
+        this.#endAnswers()
         return this.#adopt(answer, result.role, nowMs)
       case 'impossible':
-        return this.#endAnswer()
+        return this.#endAnswer(answer.path)
       case 'drop':
         // After M2 a forged message changes nothing: the right M3 may still come.
-        if (answer.message === undefined) this.#endAnswer()
+        if (answer.message === undefined) this.#endAnswer(answer.path)
     }
   }
 
@@ -234,10 +241,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #wake(nowMs: number): void {
     if (isDue(this.#dial, nowMs)) this.#dialAgain(this.#dial, nowMs)
-    const answer = this.#answer
-    if (isDue(answer, nowMs)) {
+    for (const answer of this.#answers.values()) {
+      if (!isDue(answer, nowMs)) continue
       const { message, tries } = answer
-      if (message === undefined || tries > KEYING_CROSSED_TRIES) this.#endAnswer()
+      if (message === undefined || tries > KEYING_CROSSED_TRIES) this.#endAnswer(answer.path)
       else this.#paths.send(answer, answer.path, message, nowMs)
     }
     if (this.#paths.wake(nowMs) === 'lost') this.#startOver()
@@ -263,9 +270,14 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#dial = undefined
   }
 
-  #endAnswer(): void {
-    if (this.#answer !== undefined) this.#emit({ kind: 'end', task: this.#answer.task })
-    this.#answer = undefined
+  #endAnswer(path: number): void {
+    const answer = this.#answers.get(path)
+    if (answer !== undefined) this.#emit({ kind: 'end', task: answer.task })
+    this.#answers.delete(path)
+  }
+
+  #endAnswers(): void {
+    for (const path of this.#answers.keys()) this.#endAnswer(path)
   }
 
   #endFinished(): void {

@@ -157,6 +157,7 @@ export class Contract implements Observer {
         this.#stage.violation(rule, `${call.what} of ${nameOf(from)} ${how}`)
       if (call.settledAtMs === NEVER) continue
       if (call.error === undefined) {
+        if (this.#wasNeedlesslySlow(message)) broken('slow without a fault', `took ${call.settledAtMs - call.startedAtMs} ms`)
         if (to === undefined && call.wasCutOff && !message.wasRoomEmpty)
           broken('success in a vacuum', 'resolved although neither the relay nor a member had answered')
       } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined)
@@ -177,6 +178,15 @@ export class Contract implements Observer {
             `${join.what} of ${page.name} rejected with ${join.error.message}`,
           )
       }
+  }
+
+  /** The contract sets no time for a healthy network, but a long wait there means that the two sides were stuck until a timer freed them. */
+  #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
+    if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
+    const pages = [from.client.page, receiver.client.page] as const
+    const calmSinceMs = call.startedAtMs - PROGRESS_MS
+    if (this.#faults.troubled(pages, calmSinceMs, call.settledAtMs) || (pages[0].directCutUntilMs.get(pages[1]) ?? 0) > calmSinceMs) return false
+    return call.settledAtMs - call.startedAtMs > PROMPTLY_MS + workMs + receiver.plan.listensAfterMs
   }
 
   /** A message to everyone may fail only if no member at all could be expected to confirm it. */
