@@ -70,6 +70,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const { signal } = this.#left
     host.signal.addEventListener('abort', () => this.leave(), { signal })
     globalThis.document?.addEventListener('visibilitychange', () => this.#groups.describe(), { signal })
+    if (host.signal.aborted) this.leave() // The client closed while this code was loading.
   }
 
   setGroups(home: string, visit?: string): void {

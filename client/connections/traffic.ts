@@ -43,6 +43,7 @@ export class Traffic implements StreamShaper {
       }),
     )
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
+    if (host.signal.aborted) this.#close()
   }
 
   get isLive(): boolean {

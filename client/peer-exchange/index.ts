@@ -22,7 +22,7 @@ export function openPeerExchange(waypost: Waypost): void {
   }
   let timer: ReturnType<typeof setTimeout> | undefined
   host.onPeer(() => {
-    timer ??= setTimeout(() => void load().catch(ignore), LOAD_AFTER_MS)
+    if (!host.signal.aborted) timer ??= setTimeout(() => void load().catch(ignore), LOAD_AFTER_MS)
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage((from, bytes) => void load().then((exchange) => exchange.hear(from.id, bytes), ignore))

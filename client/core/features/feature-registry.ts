@@ -70,6 +70,7 @@ export class FeatureRegistry implements ClientFeatures {
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
     for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
+    if (client.isClosed) this.abort() // The code of the features was still loading.
   }
 
   hostOf(name: string): FeatureHost {
