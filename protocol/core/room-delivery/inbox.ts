@@ -75,6 +75,8 @@ interface Sender<Message> {
   alias: number | undefined
   /** True if its last messages may be lost, although we see no gap. */
   isInDoubt: boolean
+  /** True if we or the sender reconnected before its first status came. */
+  isUnasked: boolean
 }
 
 interface Repair {
@@ -114,9 +116,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
         // A member that has never sent to everyone is not asked. Its first message comes with a status.
-        const sender = this.#senders.get(input.member)
-        if (sender === undefined) return
-        sender.isInDoubt = sender.alias !== undefined
+        const sender = this.#senderOf(input.member)
+        sender.isUnasked = sender.alias === undefined
+        sender.isInDoubt = !sender.isUnasked
         this.#repairs.delete(sender)
         return this.#watch(sender, nowMs, 0)
       }
@@ -148,6 +150,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       streams: PRIORITIES.map(newStream<Message>),
       alias: undefined,
       isInDoubt: false,
+      isUnasked: false,
     }
     this.#former.delete(id)
     this.#senders.set(id, sender)
@@ -248,6 +251,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       sender.isInDoubt = false
       this.#repairs.delete(sender)
     }
+    // A first status may have waited in the link during an outage, and then knows nothing of the frames that were lost in it.
+    if (sender.isUnasked && kind === 'status') sender.isInDoubt = true
+    sender.isUnasked = false
     this.#watch(sender, nowMs)
   }
 
