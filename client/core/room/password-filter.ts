@@ -198,11 +198,14 @@ class PasswordFilter implements RoomListener {
     if (theirNonce === undefined) return
     const { suite, identity } = this.#owner.parts
     const proof = await passwordProof(suite.hash, this.#key, identity, member, theirNonce)
-    this.#send(member, PASSWORD_SIGNAL.proof, proof)
+    this.#send(member, PASSWORD_SIGNAL.proof, Uint8Array.of(...proof, ...theirNonce))
   }
 
-  async #verify(check: PasswordCheck, proof: Uint8Array): Promise<void> {
+  async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
     if (check.state !== 'asked') return
+    // If we have left and joined again, this may answer a challenge of our earlier join. That says nothing about the member's password.
+    if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
+    const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
     check.state = 'verifying'
     const { member, nonce } = check
     const { suite, identity } = this.#owner.parts

@@ -7,7 +7,7 @@ import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { concat, type Hash } from './suite.ts'
 
-/** First bytes of two signals. A challenge goes on with a nonce, a proof with an HMAC. */
+/** First bytes of two signals. A challenge goes on with a nonce, a proof with an HMAC and the nonce that it answers. */
 export const PASSWORD_SIGNAL = { challenge: 0x44, proof: 0x45 } as const
 export const PASSWORD_NONCE_BYTES = 16
 

@@ -113,7 +113,15 @@ describe('room passwords', { timeout: 90_000 }, () => {
         .poll(() => members.some(({ waypost }) => clientOf(waypost).drops.of('mac') > 0), SLOW)
         .toBe(true)
       const entering = enter(name, 'Cy')
-      eve.send({ ...proof, address: (await eve.next('joined')).member.address })
+      const { address } = (await eve.next('joined')).member
+      let challenge = first
+      while (challenge.address !== address) challenge = await nextSignal(eve, 'challenge')
+      const nonce = challenge.payload.subarray(1)
+      eve.send({
+        ...proof,
+        address,
+        payload: Uint8Array.of(...proof.payload.slice(0, -nonce.length), ...nonce),
+      })
       const cy = await entering
       await sees(cy.room, ['Ada', 'Bob'])
       await drops(cy.waypost, 'mac').toBe(1)
