@@ -54,6 +54,8 @@ export type SocketInput =
       /** The name of the code. A challenge may follow it. */
       readonly reason?: string
     }
+  /** This client has just given up another socket to the same place, whose last attempt may still replace ours. */
+  | { readonly kind: 'preceded' }
   /** The device has another network, or woke up. */
   | { readonly kind: 'networkChanged' }
   /** The client uses another edge. So this socket ends, even if it works. */
@@ -177,6 +179,9 @@ export class ReconnectingSocket {
       case 'noPass':
         if (state !== 'admitting') return
         return input.forGood ? this.#end('no-pass') : this.#interrupted(nowMs)
+      case 'preceded':
+        this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
+        return
       case 'socketText':
         this.hears(input.socket)
         return

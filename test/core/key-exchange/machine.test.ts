@@ -204,3 +204,40 @@ describe('two dials that cross', () => {
     expect(script.drops(2, 'not-a-key')).toEqual(['drop not-a-key', 'end 2', 'dial 3 on 1'])
   })
 })
+
+describe('peers that meet in two rooms at once', () => {
+  const inTwoRooms = (wins: boolean) => {
+    const script = new Script(wins)
+    script.up(1)
+    script.hears(1, 'm1', 'with the first join')
+    script.says(1, 'm2')
+    script.up(2)
+    return script
+  }
+
+  it('finishes the first handshake although a message came with the second join too', () => {
+    const script = inTwoRooms(true)
+    expect(script.hears(2, 'm1', 'with the second join')).toEqual([
+      'answer 2 on 2',
+      'feed 2 with the second join',
+    ])
+    expect(script.hears(1, 'm3')).toEqual(['feed 1 m3'])
+  })
+
+  it('lets the winner start a handshake while each side only answers the join of the other', () => {
+    expect(inTwoRooms(true).wants()).toEqual(['dial 2 on 2'])
+    expect(inTwoRooms(false).wants()).toEqual([])
+  })
+
+  it("moves the loser to the winner's keys if both handshakes finish at once", () => {
+    const script = new Script(false)
+    script.up(1)
+    script.wants()
+    script.up(2)
+    script.hears(2, 'm1')
+    script.says(2, 'm2')
+    script.established(1, 'initiator', 'm3')
+    expect(script.hears(2, 'm3')).toEqual(['feed 2 m3'])
+    expect(script.established(2, 'responder')).toContain('retire 1')
+  })
+})

@@ -232,10 +232,23 @@ export class Visit {
     const what = `${kind} #${number} to ${target} (${this.name}, ${channel}, ${priority})`
     // A stream is opened, written and closed, and each step has its own timeout.
     const limitMs = kind === 'stream' ? 3 * DEFAULT_TIMEOUT_MS : (timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    const call = client.call(what, limitMs, () => this.#transmit(number, plan), () => {
-      message.wasRoomEmpty = wasEmpty || isEmpty()
-    })
-    const message: Message = { ...plan, number, from: this, audience, wasRoomEmpty: false, receivers: new Set(), call }
+    const call = client.call(
+      what,
+      limitMs,
+      () => this.#transmit(number, plan),
+      () => {
+        message.wasRoomEmpty = wasEmpty || isEmpty()
+      },
+    )
+    const message: Message = {
+      ...plan,
+      number,
+      from: this,
+      audience,
+      wasRoomEmpty: false,
+      receivers: new Set(),
+      call,
+    }
     messages.push(message)
   }
 

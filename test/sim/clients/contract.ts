@@ -157,7 +157,8 @@ export class Contract implements Observer {
         this.#stage.violation(rule, `${call.what} of ${nameOf(from)} ${how}`)
       if (call.settledAtMs === NEVER) continue
       if (call.error === undefined) {
-        if (this.#wasNeedlesslySlow(message)) broken('slow without a fault', `took ${call.settledAtMs - call.startedAtMs} ms`)
+        if (this.#wasNeedlesslySlow(message))
+          broken('slow without a fault', `took ${call.settledAtMs - call.startedAtMs} ms`)
         if (to === undefined && call.wasCutOff && !message.wasRoomEmpty)
           broken('success in a vacuum', 'resolved although neither the relay nor a member had answered')
       } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined)
@@ -185,7 +186,11 @@ export class Contract implements Observer {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
     const calmSinceMs = call.startedAtMs - PROGRESS_MS
-    if (this.#faults.troubled(pages, calmSinceMs, call.settledAtMs) || (pages[0].directCutUntilMs.get(pages[1]) ?? 0) > calmSinceMs) return false
+    if (
+      this.#faults.troubled(pages, calmSinceMs, call.settledAtMs) ||
+      (pages[0].directCutUntilMs.get(pages[1]) ?? 0) > calmSinceMs
+    )
+      return false
     return call.settledAtMs - call.startedAtMs > PROMPTLY_MS + workMs + receiver.plan.listensAfterMs
   }
 
@@ -282,7 +287,12 @@ export class Contract implements Observer {
     if (!theirs?.isOpen) return
     // A peer that has already dropped us says so over the direct link, and then we drop it too.
     const { peer: us, leftAtMs } = this.#acquaintance(theirs, visit.client)
-    if (us === undefined && (leftAtMs.length > 0 || this.#faults.troubled(pages, visit.startedAtMs - PROMPTLY_MS, visit.joinedAtMs + PROMPTLY_MS))) return
+    if (
+      us === undefined &&
+      (leftAtMs.length > 0 ||
+        this.#faults.troubled(pages, visit.startedAtMs - PROMPTLY_MS, visit.joinedAtMs + PROMPTLY_MS))
+    )
+      return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
     const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
@@ -356,8 +366,7 @@ export class Contract implements Observer {
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
       if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
-      if (peer.state !== 'connected')
-        return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
+      if (peer.state !== 'connected') return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
       if (peer.presence.version !== other.room?.presence.version)
         return [
           'presence diverged',

@@ -77,7 +77,7 @@ export const clientSchedules: LongRun = {
       ) {
         faults.push(`seed ${seed}: ${violation.join(': ')}`)
         print(faults.at(-1) as string)
-        writeFileSync(FAILING_SEEDS, `${JSON.stringify([...new Set([...failingSeeds(), seed])])}\n`)
+        writeFileSync(FAILING_SEEDS, `[${[...new Set([...failingSeeds(), seed])].join(', ')}]\n`)
       }
       if (performance.now() - printedAtMs < PROGRESS_MS) continue
       printedAtMs = performance.now()
