@@ -52,6 +52,8 @@ export class ActiveRoom {
   #isStarted = false
   #view: RoomObserver | undefined
   #leaving: Promise<void> | undefined
+  /** True if the client has joined a room of this name again while we were leaving. */
+  #isReplaced = false
   /** Calls of `join()` that wait for us to be in the room. */
   #waiting = 0
 
@@ -137,6 +139,12 @@ export class ActiveRoom {
     return this.#leaving
   }
 
+  /** Stops reconnecting for the sake of last messages, because the edge would replace the socket of the later join with ours. */
+  giveWay(): void {
+    this.#isReplaced = true
+    if (this.connection.machine.state !== 'joined') this.connection.give({ kind: 'leave' })
+  }
+
   async #leave(sending?: Promise<unknown>): Promise<void> {
     let timer: ReturnType<typeof setTimeout> | undefined
     const timeout = new Promise<void>((resolve) => {
@@ -168,6 +176,7 @@ export class ActiveRoom {
         this.#entering.resolve()
       },
       interrupted: () => {
+        if (this.#isReplaced) this.giveWay()
         links.roomChanged()
         if (this.state === 'joined') this.#become('reconnecting')
         else for (const member of this.members) this.#view?.reachChanged(member) // The socket broke in the middle of a roster.

@@ -186,6 +186,9 @@ export class Contract implements Observer {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
     const calmSinceMs = call.startedAtMs - PROGRESS_MS
+    // A join that replaces the socket of the last one is like a reconnect, after which a link may need seconds to get its keys back.
+    const visits = [...from.client.visits, ...receiver.client.visits]
+    if (visits.some(({ endedAtMs }) => endedAtMs > calmSinceMs && endedAtMs <= call.settledAtMs)) return false
     if (
       this.#faults.troubled(pages, calmSinceMs, call.settledAtMs) ||
       (pages[0].directCutUntilMs.get(pages[1]) ?? 0) > calmSinceMs
@@ -294,6 +297,7 @@ export class Contract implements Observer {
     )
       return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
+    const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
     const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
@@ -301,7 +305,10 @@ export class Contract implements Observer {
       !this.#faults.troubled(pages, nowMs - PROMPTLY_MS)
     )
       broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
-    else if (known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0))
+    else if (
+      !wasAnnouncedLate &&
+      known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0)
+    )
       broken('grace period cut short', 'came before the peer had been reconnecting for the grace period')
     else if (hasSteadyDirectPath(...pages, nowMs - STEADY_MS) && known.joinedAtMs < nowMs - STEADY_MS)
       broken('leave despite a direct link', 'came while the direct connection worked')
