@@ -47,12 +47,13 @@ export class Publisher {
     await this.#publish(plain, options)
   }
 
-  sendMarker(): void {
+  /** A marker that names another publisher's message stays out of our own chain. */
+  sendMarker(previousId?: string): void {
     // The gossip machine asks again until the relay has taken a marker, so a failure needs no handling here.
-    this.#publish(new Uint8Array(), {}).catch(() => {})
+    this.#publish(new Uint8Array(), {}, previousId).catch(() => {})
   }
 
-  async #publish(plain: Uint8Array, options: SendOptions): Promise<void> {
+  async #publish(plain: Uint8Array, options: SendOptions, previousId?: string): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
     const { codec, edgeTime, compressFromBytes, give } = this.#ports
     const answer = Promise.withResolvers<void>()
@@ -65,12 +66,18 @@ export class Publisher {
     const publish = async () => {
       const timeMs = await edgeTime()
       const flags = { priority, isReliable: reliable }
-      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, this.#chain.at(-1))
+      const signed = await codec.sign(
+        plain,
+        flags,
+        compressFromBytes(),
+        timeMs,
+        previousId ?? this.#chain.at(-1),
+      )
       if (!this.#pending.has(answer)) return
       this.#charge(costOf(signed.message))
       id = signed.message.id
       this.#answers.set(id, answer)
-      if (reliable) this.#chain.push(id)
+      if (reliable && previousId === undefined) this.#chain.push(id)
       give({ kind: 'publish', ...signed })
     }
     this.#signed = this.#signed.then(publish).catch(answer.reject)

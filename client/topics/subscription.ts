@@ -158,7 +158,7 @@ export class Subscription implements SharedTopic {
         for (const handle of this.#handles) handle.missed()
         return
       case 'publishMarker':
-        return this.#publisher.sendMarker()
+        return this.#publisher.sendMarker(effect.previousId)
       case 'sent':
       case 'refused':
         return this.#publisher.answered(effect)

@@ -27,6 +27,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import { PEER_BATCH_MAX, RELAYED_AHEAD_MAX_MS, SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import type { Speaker } from '../../protocol/topics/message.ts'
 import {
+  CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
   TOPIC_SETTINGS,
   TOPIC_SILENCE_MS,
@@ -86,6 +87,7 @@ export class TopicRelay extends EdgeObject<Settings> {
   readonly #leases: Leases
   /** Calls through one stub keep their order. */
   readonly #stubs = new Map<string, RelayStub>()
+  readonly #calls = new Set<Promise<unknown>>()
   #keys: RelayKeys | undefined
   /** Frames are handled one after another, although verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
@@ -150,15 +152,19 @@ export class TopicRelay extends EdgeObject<Settings> {
     socket.serializeAttachment(subscriber)
     this.#leases.grant(this.#leaseId(subscriber), lease)
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
-    sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, edgeKey, pass }]))
+    sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]))
     this.#give({ kind: 'join', socket, subscriber, outside: newcomer.redirect?.outside })
     return upgraded(client)
   }
 
   /** Called by other objects of this topic. */
-  relay(call: RelayCall): Tally {
+  async relay(call: RelayCall): Promise<Tally> {
     this.#sweep(Date.now())
+    const earlier = new Set(this.#calls)
     this.#give({ kind: 'call', call })
+    // Without subscribers, only the caller can notice if we crash before we have passed this on.
+    if (this.#machine.subscribers.size === 0)
+      await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
     return this.#machine.replyTo(call, Date.now())
   }
 
@@ -190,6 +196,7 @@ export class TopicRelay extends EdgeObject<Settings> {
 
   override alarm(): void {
     this.#alarm.rang()
+    this.#give({ kind: 'wake' })
     const sockets = new Map(
       [...this.#machine.subscribers].map(([socket, each]) => [this.#leaseId(each), socket]),
     )
@@ -255,6 +262,7 @@ export class TopicRelay extends EdgeObject<Settings> {
       else this.#perform(effect)
     this.#reporter?.observe(this.#machine, nowMs)
     this.#setTimer(nowMs)
+    if (this.#machine.needsAlarm) this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
     return verify
   }
 
@@ -281,8 +289,12 @@ export class TopicRelay extends EdgeObject<Settings> {
         return void this.#loadKeys()
           .then((keys) => keys.groupsOf(effect.peer, effect.count))
           .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
-      case 'call':
-        return void this.#call(effect.to, effect.call)
+      case 'call': {
+        const call: Promise<unknown> = this.#call(effect.to, effect.call).finally(() =>
+          this.#calls.delete(call),
+        )
+        return void this.#calls.add(call)
+      }
       case 'save':
         return effect.socket.serializeAttachment(effect.subscriber)
       case 'store':

@@ -29,8 +29,14 @@ export type TopicFrame =
   | { readonly kind: 'have' | 'want'; readonly ids: readonly string[] }
   /** Tells a neighbour whether we want bodies or ids, and whether we carry messages. A `hello` gets a `bodies` back. */
   | { readonly kind: 'hello' | 'bodies'; readonly wantsBodies: boolean; readonly isCarrier: boolean }
-  /** `edgeKey` signs the speakers of a closed edge. `pass` is for a first visitor. Both may be empty. */
-  | { readonly kind: 'welcome'; readonly nowMs: number; readonly edgeKey: Uint8Array; readonly pass: string }
+  /** `edgeKey` signs the speakers of a closed edge. `pass` is for a first visitor. Both may be empty. `node` names the relay object. */
+  | {
+      readonly kind: 'welcome'
+      readonly nowMs: number
+      readonly node: string
+      readonly edgeKey: Uint8Array
+      readonly pass: string
+    }
   /** `tabs` lists the subscribers of a small topic by connection id. */
   | { readonly kind: 'size'; readonly size: number; readonly tabs: readonly string[] }
   /** The rooms in which the subscriber finds its neighbours. */
@@ -42,8 +48,8 @@ export type TopicFrame =
       readonly reason: RefusalReason
       readonly retryAfterMs: number
     }
-  /** Asks the relay for the messages that it got since then. */
-  | { readonly kind: 'resume'; readonly sinceMs: number }
+  /** Asks the relay for the messages that it got since then. `node` is the relay object that the subscriber has lost. */
+  | { readonly kind: 'resume'; readonly sinceMs: number; readonly node: string }
   /** Ends the answer to `resume`. */
   | { readonly kind: 'replayed' }
   /** The relay cannot give this subscriber all messages. */
@@ -128,7 +134,14 @@ function payloadOf(frame: TopicFrame): Uint8Array {
     case 'bodies':
       return Uint8Array.of(Number(frame.wantsBodies), Number(frame.isCarrier))
     case 'welcome':
-      return writer.u64(frame.nowMs).u8(frame.edgeKey.length).bytes(frame.edgeKey).text(frame.pass).done()
+      return writer
+        .u64(frame.nowMs)
+        .u8(frame.node.length)
+        .text(frame.node)
+        .u8(frame.edgeKey.length)
+        .bytes(frame.edgeKey)
+        .text(frame.pass)
+        .done()
     case 'size':
       writer.u32(frame.size)
       for (const tab of frame.tabs) writer.bytes(fromBase64url(tab) as Uint8Array)
@@ -142,7 +155,7 @@ function payloadOf(frame: TopicFrame): Uint8Array {
     case 'refused':
       return writer.bytes(fromHex(frame.id)).u8(REASONS.indexOf(frame.reason)).u32(frame.retryAfterMs).done()
     case 'resume':
-      return writer.u64(frame.sinceMs).done()
+      return writer.u64(frame.sinceMs).u8(frame.node.length).text(frame.node).done()
   }
 }
 
@@ -172,6 +185,7 @@ function frameOf(kind: TopicFrame['kind'], reader: Reader): TopicFrame {
       return {
         kind,
         nowMs: reader.u64(),
+        node: reader.text(reader.u8()),
         edgeKey: reader.bytes(reader.u8()),
         pass: reader.text(reader.remaining),
       }
@@ -191,6 +205,6 @@ function frameOf(kind: TopicFrame['kind'], reader: Reader): TopicFrame {
         retryAfterMs: reader.u32(),
       }
     case 'resume':
-      return { kind, sinceMs: reader.u64() }
+      return { kind, sinceMs: reader.u64(), node: reader.text(reader.u8()) }
   }
 }

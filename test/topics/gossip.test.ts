@@ -41,7 +41,7 @@ function subscriber(verdict: Verdict = 'valid') {
   }
   hear(
     RELAY,
-    { kind: 'welcome', nowMs: clock.nowMs, edgeKey: new Uint8Array(), pass: '' },
+    { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
     { kind: 'size', size: 100, tabs: [] },
     { kind: 'speaker', speaker },
   )
@@ -55,7 +55,7 @@ function subscriber(verdict: Verdict = 'valid') {
     /** Replaces the socket. The edge's clock shows `edgeMs`, and the relay replays these frames. */
     reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
       give({ kind: 'relayLost' })
-      hear(RELAY, { kind: 'welcome', nowMs: edgeMs, edgeKey: new Uint8Array(), pass: '' })
+      hear(RELAY, { kind: 'welcome', nowMs: edgeMs, node: '', edgeKey: new Uint8Array(), pass: '' })
       hear(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
@@ -266,7 +266,7 @@ it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => 
   expect(of('send')).toContainEqual({
     kind: 'send',
     to: RELAY,
-    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS }],
+    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS, node: '' }],
   })
   expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ speaker, message })))
   expect(of('missed')).toEqual([])

@@ -79,7 +79,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
     give(node, {
       kind: 'frames',
       from: RELAY,
-      frames: [{ kind: 'welcome', nowMs: wheel.nowMs, edgeKey: new Uint8Array(), pass: '' }],
+      frames: [{ kind: 'welcome', nowMs: wheel.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' }],
     })
     give(node, { kind: 'relayLost' })
     for (const other of others) give(node, { kind: 'linked', neighbour: `${other}`, peer: toyPeer(other) })

@@ -1,6 +1,6 @@
 // Relay objects in workerd: regions, hibernation, and the routes.
 
-import { evictDurableObject } from 'cloudflare:test'
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
@@ -102,9 +102,36 @@ it('replay: survives hibernation, also when the socket that carried it closes me
   await expect.poll(() => publisher.last('size')).toMatchObject({ size: 1 })
   await hibernate()
   const back = await subscriber(topic.name, 'NA')
-  back.send({ kind: 'resume', sinceMs })
+  back.send({ kind: 'resume', sinceMs, node: '' })
   await expect.poll(() => back.last('replayed')).toBeDefined()
   expect([back.last('message'), back.last('missed')]).toEqual([frame, undefined])
+})
+
+it.each([
+  ['a crash is reported to the other objects when a subscriber resumes there', true],
+  ['hibernation is not mistaken for a crash when the last socket closes during it', false],
+])('region: %s', async (_, doesCrash) => {
+  const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
+  const home = await subscriber(topic.name, 'NA')
+  for (let i = 0; i < 8; i++) await subscriber(topic.name, 'NA')
+  for (let i = 0; i < 4; i++) await subscriber(topic.name, 'EU')
+  const european = await subscriber(topic.name, 'EU')
+  await expect.poll(() => european.last('welcome')).toMatchObject({ node: 'weur' })
+  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
+  const region = () => TOPIC_RELAYS.getByName(relayObjectName(topic, 'weur'))
+  const rows = () => runInDurableObject(region(), (_, { storage }) => [...storage.kv.list()].length)
+  if (doesCrash)
+    await expect(runInDurableObject(region(), (_, state) => state.abort('crash'))).rejects.toThrow()
+  else {
+    await evictDurableObject(region())
+    european.socket.close(1000)
+    await expect.poll(rows).toBe(0)
+  }
+  const back = await subscriber(topic.name, 'NA')
+  back.send({ kind: 'resume', sinceMs: Date.now(), node: 'weur' })
+  await expect.poll(() => back.last('replayed')).toBeDefined()
+  await expect.poll(rows).toBe(0)
+  await expect.poll(() => home.last('missed') !== undefined).toBe(doesCrash)
 })
 
 it.each([

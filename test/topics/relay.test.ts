@@ -64,6 +64,14 @@ it('relay: refuses the message of a subscriber that may only listen', () => {
   expect([of(0, 'refused'), of(1, 'message')]).toMatchObject([[{ reason: 'not-allowed' }], []])
 })
 
+it('relay: lets a subscriber that may only listen hand over the message of a publisher', () => {
+  const { clock, send, of } = relayOf(3)
+  const speaker = toySpeaker(7, clock.nowMs)
+  const frame = { kind: 'message', message: toyMessage(speaker, clock.nowMs) } as const
+  for (const each of [{ kind: 'speaker', speaker } as const, frame]) send(1, each, false)
+  expect(of(2, 'message')).toEqual([frame])
+})
+
 it('relay: refuses messages above the rate of the topic, and closes a socket that floods', () => {
   const { closed, publish, of } = relayOf(2)
   for (let i = 0; i < 2_000; i++) publish(1)

@@ -32,7 +32,7 @@ it('frames: decode to what was encoded', () => {
     { kind: 'hello', wantsBodies: true, isCarrier: false },
     { kind: 'size', size: 300_000, tabs: ['A'.repeat(22)] },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
-    { kind: 'resume', sinceMs: BEGAN_AT_MS },
+    { kind: 'resume', sinceMs: BEGAN_AT_MS, node: 'weur.1' },
     { kind: 'missed' },
     { kind: 'replayed' },
   ]

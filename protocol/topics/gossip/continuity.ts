@@ -9,6 +9,7 @@
 //
 // Parameters called `edgeMs` and the fields that are marked so are times on the edge's clock. All others are on our own.
 
+import { ROOT } from '../address.ts'
 import { REPLAY_MS } from '../limits.ts'
 import { CLOCK_ERROR_MS, MISSED_EVERY_MS, MISSING_IDS_MAX, REPAIR_MS } from './limits.ts'
 import { type Emit, NEVER, RELAY } from './types.ts'
@@ -28,6 +29,9 @@ export class Continuity {
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
   #hasMoved = false
+  /** The relay object of the last socket whose replay has ended, and that of the newest socket. */
+  #liveNode = ROOT
+  #node = ROOT
   /** Messages that exist and that we lack, with the time we learned of each. The oldest first. */
   readonly #missing = new Map<string, number>()
   #reportAtMs = NEVER
@@ -51,7 +55,8 @@ export class Continuity {
   }
 
   /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
-  welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
+  welcomed(edgeMs: number, stepMs: number, node: string, nowMs: number): void {
+    this.#node = node
     this.#welcomedAtMs = edgeMs
     if (this.#owedSinceMs === NEVER) {
       this.#owedSinceMs = edgeMs
@@ -64,7 +69,7 @@ export class Continuity {
     this.#relay = 'replaying'
     // The margin allows for a different relay object, which may have had a message before our old one did.
     const sinceMs = Math.floor(Math.max(this.#owedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
-    this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
+    this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs, node: this.#liveNode }] })
     if (this.#hasMoved) this.lost(nowMs)
     this.#hasMoved = false
   }
@@ -72,6 +77,7 @@ export class Continuity {
   replayed(nowMs: number): void {
     this.#relay = 'live'
     this.#liveAtMs = nowMs
+    this.#liveNode = this.#node
     this.#relayedUpToMs = this.#welcomedAtMs
   }
 

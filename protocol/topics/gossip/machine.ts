@@ -31,6 +31,7 @@ import { Speakers } from './speakers.ts'
 import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, NEVER, type Neighbour, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
+import { Witness } from './witness.ts'
 
 export interface GossipOptions {
   /** Our connection id. */
@@ -52,6 +53,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #wants: Wants
   readonly #outbox: Outbox
   readonly #continuity: Continuity
+  readonly #witness: Witness
   /** Messages that a neighbour brought, and when the relay has missed them. The earliest first. */
   readonly #gaps = new Map<string, number>()
   /** Ids for the next heartbeat, each with the neighbours that need no announcement. */
@@ -78,6 +80,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants = new Wants(settings, this.#emit)
     this.#speakers = new Speakers(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
+    this.#witness = new Witness(this.#emit, random)
     this.#outbox = new Outbox({
       self,
       settings,
@@ -95,7 +98,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   get wakeAtMs(): number | undefined {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
-    const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
+    const partsAtMs = Math.min(
+      this.#wants.wakeAtMs,
+      this.#outbox.wakeAtMs,
+      this.#continuity.wakeAtMs,
+      this.#witness.wakeAtMs,
+    )
     const atMs = Math.min(this.#heartbeatAtMs, this.#calmAtMs, gapAtMs, probeAtMs, partsAtMs)
     return atMs === NEVER ? undefined : atMs
   }
@@ -139,11 +147,13 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       }
       case 'unlinked':
         this.#neighbours.delete(input.neighbour)
+        this.#witness.unlinked(input.neighbour, nowMs)
         return this.#outbox.unlinked(input.neighbour)
       case 'relayLost':
         this.#calmAtMs = NEVER
         this.#setMode(true, this.#isCarrier)
         this.#continuity.interrupted()
+        this.#witness.disconnected()
         return this.#outbox.disconnected()
       case 'pong':
         return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
@@ -154,7 +164,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'publish':
         if (this.#speakers.get(input.speaker.session) === undefined) this.#speakers.add(input.speaker)
         this.#store.see(input.message.id, this.edgeTime(nowMs))
-        return this.#outbox.publish(input.message, nowMs)
+        return this.#outbox.publish(input.message, nowMs, this.#witness.has(previousIdOf(input.message)))
       case 'cancel':
         return this.#outbox.cancel(input.id)
     }
@@ -165,7 +175,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'message':
         return this.#relayed(frame.message, nowMs)
       case 'have':
-        for (const id of frame.ids) this.#outbox.taken(id, nowMs)
+        for (const id of frame.ids) {
+          this.#outbox.taken(id, nowMs)
+          this.#witness.taken(id)
+        }
         return
       case 'refused':
         return this.#outbox.refused(frame)
@@ -176,7 +189,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'size':
         return this.#outbox.listed(frame, nowMs)
       case 'welcome':
-        return this.#welcomed(frame.nowMs, nowMs)
+        return this.#welcomed(frame.nowMs, frame.node, nowMs)
       case 'replayed':
         return this.#continuity.replayed(nowMs)
       case 'missed':
@@ -189,6 +202,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#isTimely(id, nowMs)
     this.#gaps.delete(id)
+    this.#witness.relayed(message)
     if (isTimely) this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
     if (this.#store.has(id)) return this.#outbox.taken(id, nowMs)
     if (isReliable && (!isTimely || this.#speakers.get(session) === undefined))
@@ -201,7 +215,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#emit({ kind: 'reconnect' })
   }
 
-  #welcomed(edgeMs: number, nowMs: number): void {
+  #welcomed(edgeMs: number, node: string, nowMs: number): void {
     const isFirst = this.#subscribedAtMs === NEVER
     const errorMs = edgeMs - this.edgeTime(nowMs)
     const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
@@ -211,8 +225,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
     } else this.#calmAtMs = nowMs + this.#settings.calmMs
     this.#connectedAtMs = edgeMs
-    this.#continuity.welcomed(edgeMs, stepMs, nowMs)
+    this.#continuity.welcomed(edgeMs, stepMs, node, nowMs)
     this.#speakers.askRelayAgain()
+    this.#witness.connected(nowMs)
     this.#outbox.connected()
   }
 
@@ -329,7 +344,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         ? this.#speakers.add(speaker)
         : this.#emit({ kind: 'drop', reason: 'not-allowed' })
     const { id } = message
-    if (from === RELAY) this.#gaps.delete(id)
+    if (from === RELAY) {
+      this.#gaps.delete(id)
+      this.#witness.relayed(message)
+    }
     if (this.#store.has(id)) return void this.#acknowledge(from, speaker, message)
     const edgeMs = this.edgeTime(nowMs)
     const timeMs = timeOf(id, edgeMs)
@@ -346,6 +364,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (previousId !== undefined && !this.#store.has(previousId))
       this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
     const isFromPublisher = this.#acknowledge(from, speaker, message)
+    if (isFromPublisher && message.isReliable)
+      this.#witness.add({ from, speaker, message, isUnrelayed }, nowMs)
     if (verdict === 'invalid') return this.#emit({ kind: 'drop', reason: 'malformed' })
     if (verdict === 'valid') this.#emit({ kind: 'deliver', speaker, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
@@ -397,6 +417,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.wake(nowMs)
     this.#outbox.wake(nowMs)
     this.#continuity.wake(nowMs)
+    this.#witness.wake(nowMs, this.edgeTime(nowMs))
     if (nowMs >= this.#heartbeatAtMs) this.#announce()
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
       for (const [neighbour, { isCarrier, linkedAtMs }] of this.#neighbours)

@@ -5,7 +5,7 @@
 // 3. all neighbours, as `unrelayed`. The relay still gets it when it is back, for subscribers without links.
 //
 // A subscriber learns of a lost message from the next one. So if our last confirmed message never reached the relay, and some
-// subscriber may lack it, we follow it with a marker: an empty message that takes the relay.
+// subscriber may lack it, we follow it with a marker: an empty message that takes the relay. If we close before that, our neighbours do it (witness.ts).
 
 import type { TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, RELAYED_AGE_MAX_MS, REPLAY_MS } from '../limits.ts'
@@ -76,9 +76,10 @@ export class Outbox {
     return this.isConnected && this.#doubtful > this.#relayed
   }
 
-  publish(message: TopicMessage, nowMs: number): void {
-    const entry = this.#add(message, nowMs)
-    if (this.#linksSuffice(message, nowMs)) {
+  /** `isForOthers`: a marker that names another publisher's message. It must take the relay, and vouches for none of ours. */
+  publish(message: TopicMessage, nowMs: number, isForOthers: boolean): void {
+    const entry = this.#add(message, isForOthers ? 0 : ++this.#published, nowMs)
+    if (!isForOthers && this.#linksSuffice(message, nowMs)) {
       entry.state = 'onLinks'
       this.#moveToLinks()
       this.#ports.share(message, 'message')
@@ -212,10 +213,10 @@ export class Outbox {
     return nowMs < endsAtMs ? endsAtMs : undefined
   }
 
-  #add(message: TopicMessage, nowMs: number): Entry {
+  #add(message: TopicMessage, number: number, nowMs: number): Entry {
     const entry: Entry = {
       message,
-      number: ++this.#published,
+      number,
       expiresAtMs: nowMs + RELAYED_AGE_MAX_MS,
       holders: new Set(),
       state: 'atRelay',

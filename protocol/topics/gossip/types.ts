@@ -54,8 +54,8 @@ export type GossipEffect =
     }
   /** Messages may have been lost to us. */
   | { readonly kind: 'missed' }
-  /** Asks the host to publish a marker, so that subscribers notice if they lack our last message. */
-  | { readonly kind: 'publishMarker' }
+  /** Asks the host to publish a marker, so that subscribers notice if they lack our last message, or else the given one. */
+  | { readonly kind: 'publishMarker'; readonly previousId?: string }
   /** The relay took our message, or enough subscribers have it. */
   | { readonly kind: 'sent'; readonly id: string }
   | {

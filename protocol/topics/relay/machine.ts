@@ -6,11 +6,14 @@
 // 4. No message is stored. Only the shape of the tree is.
 // 5. A subscriber gets every reliable message or the frame `missed`: after a replay that does not cover its absence, when it
 //    reads too slowly, and when a call between objects has failed.
+// 6. An object that crashes may take messages with it, so after a crash it reports a loss to the whole tree. It recognizes a crash by its
+//    row, which says that it was active although it now has no sockets. Its subscribers see to it that it is woken: they name it when
+//    they resume. An object without subscribers answers a call only after it has passed the call on, so its caller notices the crash.
 
 import type { Machine } from '../../core/machine-interface.ts'
 import { take } from '../../core/rate-limit/token-bucket.ts'
 import { equalBytes } from '../../core/wire/bytes.ts'
-import { ROOT } from '../address.ts'
+import { isNode, ROOT } from '../address.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
@@ -62,6 +65,9 @@ interface Queued {
   readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
 }
 
+const mustArrive = ({ hasLost, messages }: RelayCall) =>
+  hasLost || messages.some(({ isReliable }) => isReliable)
+
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
   /** Messages since the object woke. */
@@ -78,6 +84,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #newChildren = new Set<string>()
   /** Objects that have lost messages and do not know it yet, each with the time of the next attempt to tell it. */
   readonly #lossNotices = new Map<string, number>()
+  /** Objects whose subscribers have resumed here. True until we have called the object, and false until it has replied. */
+  readonly #toWake = new Map<string, boolean>()
+  /** Unanswered calls whose failure would be a loss. */
+  #openCalls = 0
+  #isActive: boolean
+  #hasCrashed: boolean
   #queue: Queued[] = []
   #pausedUntilMs = 0
   #toldSize: number | undefined
@@ -98,7 +110,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#logKeeper = socket
     }
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
+    this.#isActive = stored?.isActive ?? false
+    this.#hasCrashed = this.#isActive && this.subscribers.size === 0
     this.#updateCompleteness(nowMs)
+  }
+
+  /** True if the object has something to pass on, and no subscriber would wake it after a crash. The host then sets an alarm. */
+  get needsAlarm(): boolean {
+    return this.#isActive && this.subscribers.size === 0
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -145,13 +164,18 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty()
+    // A socket that leaves has outlasted the object's memory, so that was hibernation.
+    if (this.#hasCrashed && input.kind !== 'leave') this.#lost(undefined, nowMs)
+    this.#hasCrashed = false
     this.#handle(input, nowMs)
     if (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs) this.#flush(input, nowMs)
     this.#countSockets()
     if (wasEmpty !== this.tree.isEmpty())
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
     if (this.#queue.length === 0) this.#saveLog(nowMs)
-    const row = this.tree.changedRow()
+    const isPassingOn = this.#isActive && this.#queue.length + this.#openCalls > 0
+    this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isPassingOn
+    const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
     const effects = this.#effects
     this.#effects = []
@@ -180,14 +204,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'call':
         return this.#called(input.call, nowMs)
       case 'reply':
+        if (mustArrive(input.call)) this.#openCalls--
+        if (this.#toWake.get(input.from) === false) this.#toWake.delete(input.from)
         if (input.tally === undefined) return this.#callFailed(input.from, input.call, nowMs)
         return this.tree.hear(input.from, input.tally, nowMs)
     }
   }
 
-  #callFailed(node: string, { messages, hasLost }: RelayCall, nowMs: number): void {
+  #callFailed(node: string, call: RelayCall, nowMs: number): void {
     this.tree.callFailed(node)
-    if (hasLost || messages.some(({ isReliable }) => isReliable))
+    if (mustArrive(call))
       this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
   }
 
@@ -226,7 +252,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'message':
         return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
       case 'speaker':
-        if (!maySend) return
+        if (!maySend && frame.speaker.peer === subscriber.peer) return
         if (this.#isVerified(frame.speaker)) return this.#introduce(socket, frame.speaker)
         return void this.#effects.push({ kind: 'verify', socket, speaker: frame.speaker })
       case 'wantSpeaker': {
@@ -236,6 +262,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
       case 'resume':
+        if (frame.node !== this.tree.node && isNode(frame.node) && !this.#toWake.has(frame.node))
+          this.#toWake.set(frame.node, true)
         return this.#replay(socket, frame.sinceMs, nowMs)
       default:
         return this.#subscribers.remove(socket, 'unexpected')
@@ -253,7 +281,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return FRAME_COST[frame.kind as keyof typeof FRAME_COST] ?? FRAME_COST.other
   }
 
-  /** The message may be a neighbour's, whose own relay did not take it. */
+  /** The message may be a neighbour's, whose own relay did not take it. A subscriber that may only listen can hand that over too. */
   #publish(
     socket: Socket,
     subscriber: Subscriber,
@@ -264,12 +292,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { id, session } = message
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
-    if (!maySend) return refuse('not-allowed')
+    const known = this.#speakers.get(session)
+    if (!maySend && (known?.speaker.peer ?? subscriber.peer) === subscriber.peer) return refuse('not-allowed')
     if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
     // The time comes first, because a closed edge does not accept the speaker of a publisher whose clock is ahead.
     const timeMs = timeOf(id, nowMs)
     if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS) return refuse('stale')
-    const known = this.#speakers.get(session)
     if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantSpeaker', session }])
     const { speaker, isHeard } = known
     const lifeMs = speaker.expiresAtMs - timeMs
@@ -304,6 +332,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const speakers = new Map(call.speakers.map((speaker) => [speaker.session, this.#learn(speaker)]))
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
+      // The caller may have timed out while we were passing this on. It will not wait for that a second time.
+      this.#isActive ||= this.#log.has(message.id)
       this.#rate.count(costOf(message), nowMs)
       this.#enqueue(message, speakers.get(message.session) as KnownSpeaker, call, nowMs)
     }
@@ -315,11 +345,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /** Tells everyone who would have got the lost messages through this object. */
-  #lost({ from, regions }: RelayCall, nowMs: number): void {
+  #lost(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
     this.#hasLogChanged = true
     this.#subscribers.writeAll([{ kind: 'missed' }])
-    for (const node of this.tree.nextHops(from, regions)) this.#lossNotices.set(node, nowMs)
+    for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) this.#lossNotices.set(node, nowMs)
   }
 
   #enqueue(message: TopicMessage, known: KnownSpeaker, call: Queued['call'], nowMs: number): void {
@@ -352,7 +382,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
     if (frames.length > 0) this.#subscribers.writeAll(frames)
     const pauseMs = (this.subscribers.size * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
-    if (queue.length > 0) this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
+    if (queue.length > 0 && this.subscribers.size > 0)
+      this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
   }
 
   /** Returns the number of calls. */
@@ -368,6 +399,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const [node, atMs] of this.#lossNotices)
       if (atMs <= nowMs && !batches.has(node)) batches.set(node, [])
     for (const node of this.#newChildren) if (!batches.has(node)) batches.set(node, [])
+    for (const [node, isDue] of this.#toWake) {
+      if (isDue && !batches.has(node)) batches.set(node, [])
+      this.#toWake.set(node, false)
+    }
     for (const [to, batch] of batches) {
       const messages = batch.map(({ message }) => message)
       const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
@@ -385,6 +420,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         hasLost: this.#lossNotices.delete(to),
         log,
       }
+      if (mustArrive(call)) this.#openCalls++
       this.#effects.push({ kind: 'call', to, call })
     }
     return batches.size

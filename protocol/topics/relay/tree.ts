@@ -30,6 +30,8 @@ export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
   readonly outside: number
   readonly regions: readonly string[]
+  /** The object has subscribers, or something to pass on for which no caller waits. */
+  readonly isActive: boolean
 }
 
 interface Child {
@@ -184,12 +186,15 @@ export class Tree {
   }
 
   /** Returns the row to store if the stored one is out of date. `stored` is undefined if the row can be deleted. */
-  changedRow(): { readonly stored: StoredTree | undefined } | undefined {
+  changedRow(isActive: boolean): { readonly stored: StoredTree | undefined } | undefined {
     const before = this.#stored
-    const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && this.own > 0)
-    if (isNeeded ? before !== undefined && !this.#differsFrom(before) : before === undefined) return undefined
+    const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
+    if (isNeeded ? before?.isActive === isActive && !this.#differsFrom(before) : before === undefined)
+      return undefined
     const children = [...this.#children].map(([node, { size, objects }]) => [node, size, objects] as const)
-    this.#stored = isNeeded ? { children, outside: this.outside, regions: this.#siblings } : undefined
+    this.#stored = isNeeded
+      ? { children, outside: this.outside, regions: this.#siblings, isActive }
+      : undefined
     return { stored: this.#stored }
   }
 

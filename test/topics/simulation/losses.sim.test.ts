@@ -2,9 +2,10 @@
 // It is not told so when a replay or its neighbours have closed the gap.
 
 import { expect, it } from 'vitest'
-import { ROOT } from '../../../protocol/topics/address.ts'
+import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
 import { RELAYED_AGE_MAX_MS, REPLAY_MS } from '../../../protocol/topics/limits.ts'
 import type { SimPeer } from './peer.ts'
+import type { RelayObject } from './relay-tree.ts'
 import { warmSpeakers } from './scenarios.ts'
 import { SimTopic, type TopicSetup } from './topic.ts'
 
@@ -110,6 +111,103 @@ it('reports a last message that took the links before its publisher heard of a n
   ada.object?.reset(ada)
   ada.isRelaySilent = false
   expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0, told: 1 })
+})
+
+it.each([
+  ['delivers', 5_000, { missed: 0, told: 0 }],
+  ['reports', RELAYED_AGE_MAX_MS, { missed: 1, told: 1 }],
+])(
+  '%s the last message of a publisher that left while its neighbours were cut off',
+  (_, outageMs, outcome) => {
+    const { topic, ada } = topicOf({ size: 5, hasLinks: true })
+    const linked = [...topic.all]
+    topic.canLink = () => false
+    topic.join()
+    topic.wheel.run(2_000)
+    for (const peer of linked) cutOff(peer)
+    topic.wheel.run(1_000)
+    topic.talk([ada], 1)
+    topic.leave(ada)
+    topic.wheel.run(outageMs)
+    for (const peer of linked) peer.isOffline = false
+    const report = topic.report(2 * RECOVERY_MS)
+    expect(report).toMatchObject({ unconfirmed: 0, silent: 0, doubled: 0, missed: outcome.missed })
+    expect(report.told).toBeGreaterThanOrEqual(outcome.told)
+  },
+)
+
+it('reports a last message that took the links if its publisher leaves without hearing of a newcomer', () => {
+  const { topic, ada } = topicOf({ hasLinks: true })
+  ada.isRelaySilent = true
+  topic.canLink = () => false
+  topic.join()
+  topic.wheel.run(2_000)
+  topic.talk([ada], 1)
+  topic.leave(ada)
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0, told: 1 })
+})
+
+it('neither reports nor repeats the last message of a publisher that leaves a calm topic', () => {
+  const { topic, ada, root } = topicOf({ hasLinks: true })
+  topic.talk([ada], 1)
+  topic.wheel.run(10_000)
+  topic.join()
+  topic.wheel.run(2_000)
+  topic.leave(ada)
+  expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
+  const { messages } = root.machine
+  topic.wheel.run(200_000)
+  expect(root.machine.messages).toBe(messages)
+})
+
+it.each([
+  ['while it is passing on a last message', 1_000, false],
+  ['before it has told the others of a loss', 20_000, false],
+  ['whose subscribers have all left', 1_000, true],
+])('reports the crash of a relay object %s', (_, afterMs, doAllLeave) => {
+  const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
+  const crashing = ada.object as RelayObject
+  const others = [...topic.relays.objects.values()].filter((object) => object !== crashing)
+  for (const object of others) object.isUnreachable = true
+  topic.publish(ada)
+  topic.wheel.run(afterMs)
+  for (const peer of topic.all)
+    if (peer === ada || (doAllLeave && peer.object === crashing)) topic.leave(peer)
+  crashing.restart()
+  for (const object of others) object.isUnreachable = false
+  const { missed, silent } = topic.report(RECOVERY_MS)
+  expect(missed).toBeGreaterThan(50)
+  expect(silent).toBe(0)
+})
+
+it.each([1_000, 20_000])(
+  'reports the crash of a relay object that only forwards, %i ms after a last message',
+  (afterMs) => {
+    const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5, TOPIC_REGION_MIN: 1 } })
+    const child = [...topic.relays.objects].find(([node]) => /^\w+\.1$/.test(node)) as [string, RelayObject]
+    const crashing = topic.relays.objectOf(parentOf(child[0]) as string)
+    for (const peer of topic.all) if (peer.object === crashing) topic.leave(peer)
+    topic.wheel.run(20_000)
+    child[1].isUnreachable = true
+    topic.publish(topic.honest.find(({ object }) => object === root) as SimPeer)
+    topic.wheel.run(afterMs)
+    crashing.restart()
+    child[1].isUnreachable = false
+    const { missed, silent } = topic.report(RECOVERY_MS)
+    expect(missed).toBeGreaterThan(0)
+    expect(silent).toBe(0)
+  },
+)
+
+it('reports nothing when relay objects hibernate, with or without subscribers', () => {
+  const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
+  topic.wheel.run(100_000)
+  topic.report()
+  for (const peer of topic.all) if (peer.object === root) topic.leave(peer)
+  topic.wheel.run(20_000)
+  for (const object of topic.relays.objects.values()) object.hibernate()
+  topic.talk(topic.honest, 1)
+  expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
 it.each([1, 2, 3, 4, 5, 6])('loses nothing silently under random faults, seed %i', (seed) => {

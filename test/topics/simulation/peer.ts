@@ -115,8 +115,8 @@ export class SimPeer implements RelayClient {
 
   /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
-    const { speaker, message } = this.sign({ ...options, previousId: this.#previousId })
-    if (message.isReliable) this.#previousId = message.id
+    const { speaker, message } = this.sign({ previousId: this.#previousId, ...options })
+    if (message.isReliable && options?.previousId === undefined) this.#previousId = message.id
     signed?.(message.id)
     this.give({ kind: 'publish', speaker, message })
     return message.id
@@ -195,7 +195,7 @@ export class SimPeer implements RelayClient {
         this.toldAtMs = this.#world.wheel.nowMs
         return
       case 'publishMarker':
-        return void this.publish()
+        return void this.publish(effect.previousId === undefined ? {} : { previousId: effect.previousId })
       case 'sent':
       case 'refused':
         return this.#world.answered(this, effect)

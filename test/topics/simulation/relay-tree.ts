@@ -4,13 +4,14 @@ import { readSettings } from '../../../protocol/core/settings/setting-types.ts'
 import { ROOT, regionOfNode } from '../../../protocol/topics/address.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import {
+  CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
   type RelaySettings,
   TOPIC_SETTINGS,
   WRITE_MS,
 } from '../../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
-import type { StoredTree } from '../../../protocol/topics/relay/tree.ts'
+import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
 import type { Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
 import { centreOf, oneWayMs, type Place } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
@@ -68,7 +69,10 @@ export class RelayTree {
     client.object = object
     const { peer, name: tab, address } = client
     const subscriber = { peer, tab, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
-    object.write([client], [{ kind: 'welcome', nowMs, edgeKey: new Uint8Array(), pass: '' }])
+    object.write(
+      [client],
+      [{ kind: 'welcome', nowMs, node: object.machine.tree.node, edgeKey: new Uint8Array(), pass: '' }],
+    )
     object.give({ kind: 'join', socket: client, subscriber, outside: redirect?.outside })
     return true
   }
@@ -107,8 +111,11 @@ export class RelayObject {
 
   /** Loses memory and sockets, and keeps the row. */
   restart(): void {
+    if (this.machine.needsAlarm) this.#tree.wheel.after(CRASH_CHECK_MS, () => this.give({ kind: 'wake' }))
     for (const client of this.machine.subscribers.keys()) this.#close(client)
     this.machine = this.#start([])
+    this.#calls = 0
+    this.#alarm.set(undefined)
   }
 
   /** Loses memory, and keeps sockets and the row. */
@@ -190,16 +197,25 @@ export class RelayObject {
     const tree = this.#tree
     const { wheel } = tree
     const other = tree.objectOf(to)
+    const { machine } = this
+    // An object that has restarted gets no replies to its earlier calls.
+    const reply = (tally?: Tally) =>
+      machine === this.machine && this.give({ kind: 'reply', from: to, call, tally })
     this.#calls++
     const wayMs = CALL_MS + oneWayMs(this.place, other.place)
     wheel.after(wayMs, () => {
-      if (other.isUnreachable || !tree.isUp)
-        return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () =>
-          this.give({ kind: 'reply', from: to, call, tally: undefined }),
-        )
+      if (other.isUnreachable || !tree.isUp) return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () => reply())
+      const callee = other.machine
+      const earlier = other.#calls
       other.give({ kind: 'call', call })
-      const tally = other.machine.replyTo(call, wheel.nowMs)
-      wheel.after(wayMs, () => this.give({ kind: 'reply', from: to, call, tally }))
+      const answer = (): unknown => {
+        if (other.machine !== callee) return reply()
+        // As in the real object, one without subscribers answers after it has passed the call on.
+        if (callee.subscribers.size === 0 && other.#calls > earlier) return wheel.after(CALL_MS, answer)
+        const tally = callee.replyTo(call, wheel.nowMs)
+        return wheel.after(wayMs, () => reply(tally))
+      }
+      answer()
     })
   }
 }
