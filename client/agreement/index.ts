@@ -121,6 +121,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
 }
 
 function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
+  host.edges.forgetRefusal()
   const room = host.joinRoom(NETWORK_ROOM, Number.POSITIVE_INFINITY) // The agreement's own timeout ends it.
   return {
     name: NETWORK_ROOM,

@@ -5,12 +5,17 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { createToken } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { root } from '../../scripts/paths.ts'
-import { newRoom, openClient } from '../support/clients.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { HttpOnlyProxy } from '../support/http-only-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET, TokenEndpoint } from '../support/tokens.ts'
@@ -65,12 +70,49 @@ it('topics, agreements and mail: reject with the refusal of the token endpoint, 
   expect(endpoint.requests).toBe(2) // One for the topic, and one without a room.
 })
 
-it('process: ends soon after close() while sockets, requests and token() get no answer', {
+it('background work: stops asking for tokens that the edge rejects, and resumes after the next successful join', {
   tags: ['slow'],
 }, async () => {
-  const proxy = await FlakyProxy.before(edge.port)
-  onTestFinished(() => proxy.close())
-  const source = `import { once } from 'node:events'
+  let secret = 'x'.repeat(32)
+  const token = vi.fn(() => createToken(secret, {}))
+  const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
+  await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
+  const host = hostOf(waypost, 'documents')
+  /** Makes one attempt of each kind, as their timers would, and resolves to the calls of token() that each caused. */
+  const attempt = async () => {
+    const calls: number[] = []
+    for (const work of [
+      () => host.joinRoom(`waypost/test/${token.mock.calls.length}`).wait(),
+      () => host.fetch('v1/turn', { withPass: true, isBackground: true }),
+      () => syncClosedDocuments(OpenDocuments.of(host)),
+    ]) {
+      const before = token.mock.calls.length
+      await codeOf(work())
+      calls.push(token.mock.calls.length - before)
+    }
+    return calls
+  }
+  expect(await attempt()).not.toContain(0)
+  expect(await attempt()).toEqual([0, 0, 0])
+  expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
+  expect(await attempt()).toEqual([0, 0, 0])
+  secret = TOKEN_SECRET
+  await waypost.join(newRoom())
+  await host.joinRoom('waypost/test/again').wait()
+  expect((await host.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(200)
+})
+
+it.each(['websocket', 'http'])(
+  'process: ends soon after close() while sockets, requests and token() get no answer, over %s',
+  {
+    tags: ['slow'],
+  },
+  async (transport) => {
+    const office = await HttpOnlyProxy.before(edge.port)
+    onTestFinished(() => office.close())
+    const proxy = await FlakyProxy.before(transport === 'http' ? Number(new URL(office.url).port) : edge.port)
+    onTestFinished(() => proxy.close())
+    const source = `import { once } from 'node:events'
     import { openAgreement } from './client/agreement/index.ts'
     import { hostOf } from './client/core/features/feature-registry.ts'
     import { openDocument } from './client/documents/index.ts'
@@ -84,7 +126,7 @@ it('process: ends soon after close() while sockets, requests and token() get no 
     await openTopic(waypost, 'news')
     const notes = await openDocument(waypost, 'notes')
     await notes.members.invite('read')
-    console.log('open')
+    console.log(waypost.status().transport)
     await once(process.stdin.resume(), 'end')
     const pending = [hostOf(waypost, 'test').fetch('v1/bootstrap'), waypost.join(name)]
     for (const call of pending) call.catch(() => {})
@@ -95,14 +137,15 @@ it('process: ends soon after close() while sockets, requests and token() get no 
     const closingAtMs = performance.now()
     process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))
     await waypost.close()`
-  const args = ['--no-warnings', '--input-type=module', '-e', source, proxy.url, directory, newRoom()]
-  const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'inherit'] })
-  onTestFinished(() => void child.kill())
-  await once(child.stdout, 'data')
-  proxy.goSilent()
-  child.stdin.end()
-  const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
-  expect(code).toBe(0)
-  // The shortest timeout that could end it otherwise is ten seconds.
-  expect(Number(String(exitMs))).toBeLessThan(9_000)
-})
+    const args = ['--no-warnings', '--input-type=module', '-e', source, proxy.url, directory, newRoom()]
+    const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'inherit'] })
+    onTestFinished(() => void child.kill())
+    expect(String(await once(child.stdout, 'data')).trim()).toBe(transport)
+    proxy.goSilent()
+    child.stdin.end()
+    const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
+    expect(code).toBe(0)
+    // The shortest timeout that could end it otherwise is ten seconds.
+    expect(Number(String(exitMs))).toBeLessThan(9_000)
+  },
+)

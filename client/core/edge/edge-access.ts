@@ -33,7 +33,7 @@ export interface EdgeDirectory {
   onMoved(handler: () => void): void
   /** Opens sockets to a path of the edge in use. The edge admits them as it admits members of this room. */
   keepRoomSocket(path: string, room: string, give: (input: EdgeSocketInput) => void): EdgeSocket
-  /** Called when the application opens something anew: the user may have signed in since `token()` refused. */
+  /** Called when the application opens something anew: the user may have signed in since `token()` or an edge refused. */
   forgetRefusal(): void
   /** Returns the subprotocols for such a socket. */
   joinOffer(pass: string): string[]
@@ -75,7 +75,7 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     },
     onMoved,
     keepRoomSocket: (path, room, give) => new EdgeSocket({ edges, path, room, give }),
-    forgetRefusal: () => edges.client.tokens?.forgetRefusal(),
+    forgetRefusal: () => edges.forgetRefusal(),
     joinOffer: (pass) => {
       const { bytes: peer, sessionSecret: session } = edges.client.identity
       const [hello, metadata] = [new Uint8Array(), new Uint8Array()]

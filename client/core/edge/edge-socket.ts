@@ -2,6 +2,7 @@
 // happens on it.
 
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { isReservedName } from '../../../protocol/core/names.ts'
 import type {
   SocketEffect,
   SocketInput,
@@ -55,10 +56,16 @@ export class EdgeSocket {
   #isSilent = false
   #isAccepted = false
   #isAdmitting = false
+  #wasAccepted = false
+  /** The key in `Edge.rejections`. Undefined for a room or topic that the application named. */
+  readonly #work: string | undefined
 
   constructor(options: EdgeSocketOptions) {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
+    const { path, room } = options
+    if (room === undefined) this.#work = path
+    else if (isReservedName(room)) this.#work = room.split('/', 2).join('/')
   }
 
   /** The best explanation of why there is no socket. */
@@ -81,6 +88,12 @@ export class EdgeSocket {
     const closed = ({ code, reason }: { code: number; reason: string }) => {
       if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
         this.#closeError = closeError(this.edge, code, reason)
+      if (
+        this.#work !== undefined &&
+        code === CLOSE_CODE_BASE + REFUSAL['not-allowed'] &&
+        this.#closeError instanceof WaypostError
+      )
+        this.edge.rejections.set(this.#work, this.#closeError)
       this.#isSilent &&= code === ABNORMAL
       give({ kind: 'socketClosed', socket, code, reason })
     }
@@ -127,6 +140,8 @@ export class EdgeSocket {
     const lost = this.#isAccepted ? 'lost' : 'refused'
     this.#setAccepted(isAccepted)
     if (isAccepted) this.#closeError = this.edge.problem = undefined
+    if (isAccepted && !this.#wasAccepted && this.#work === undefined) this.#options.edges.forgetRefusal()
+    this.#wasAccepted ||= isAccepted
     this.#options.edges.heard(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
   }
 
@@ -156,8 +171,10 @@ export class EdgeSocket {
     this.edge = edge
     this.#isSilent = false
     this.#isAdmitting = true
+    const rejection = edge.rejections.get(this.#work ?? '')
     try {
       await edge.diagnosis
+      if (rejection !== undefined) throw rejection
       const pass = (await Promise.all([edge.pass({ room, signal }), edge.client.tokens?.fresh(room)])).join(
         '',
       )
@@ -171,7 +188,9 @@ export class EdgeSocket {
       // Failures of the network have the code `edge-unreachable`. Other exceptions, such as those of WebCrypto, would only repeat.
       const isTemporary = error instanceof WaypostError && error.code === 'edge-unreachable'
       // Another edge may do what this one refuses, but it cannot help if the application refuses the user.
-      const isFinal = !isTemporary && (!edges.status || error === edge.client.tokens?.problem(room))
+      const isFinal =
+        error === rejection ||
+        (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
       give({ kind: 'noPass', forGood: isFinal })
     }
   }

@@ -64,6 +64,11 @@ export class Edge {
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
   /** Resolves when the client knows why the last socket failed. The next socket waits for it. */
   diagnosis: Promise<unknown> | undefined
+  /**
+   * Background work for which this edge has rejected a fresh token, with the edge's reason. Its further attempts fail without a request
+   * or a call of `token()`. Each kind of work has its own entry, because a token may lack just one right.
+   */
+  readonly rejections = new Map<string, WaypostError>()
   readonly client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined

@@ -46,6 +46,12 @@ export class Edges {
     return this.client.tokens?.problem() ?? this.current.problem
   }
 
+  /** Lets background work ask again. The user may have signed in since `token()` or an edge refused. */
+  forgetRefusal(): void {
+    this.client.tokens?.forgetRefusal()
+    for (const edge of [this.current, ...this.named]) edge.rejections.clear()
+  }
+
   /** True while a socket to an edge is open. */
   get isOnline(): boolean {
     return this.#openSockets > 0

@@ -186,7 +186,7 @@ export class IceServers {
     let retryAfterMs = 0
     try {
       const signal = AbortSignal.timeout(TURN_ANSWER_MS)
-      const request = { withPass: true, cache: 'no-store', signal } as const
+      const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
       const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
       if (response.ok && this.#take(body)) return 'renewed'

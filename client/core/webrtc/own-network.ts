@@ -82,7 +82,7 @@ export class OwnNetwork {
     this.#reported.add(kind)
     const body = JSON.stringify({ nat: this.nat, peer: { tab, nat: peer.nat, ticket: peer.ticket }, opened })
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
-    fetchFromEdge(this.#edges.current, 'v1/attempts', request).catch(() => {}) // Only the edge's statistics miss it.
+    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // Only the edge's statistics miss it.
   }
 
   /** With TURN, no attempt is hopeless. The application's own servers may include one. */
