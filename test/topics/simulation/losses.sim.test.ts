@@ -206,7 +206,7 @@ it('reports nothing when relay objects hibernate, with or without subscribers', 
   for (const peer of topic.all) if (peer.object === root) topic.leave(peer)
   topic.wheel.run(20_000)
   for (const object of topic.relays.objects.values()) object.hibernate()
-  topic.talk(topic.honest, 1)
+  for (const object of topic.relays.objects.values()) object.give({ kind: 'wake' })
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
