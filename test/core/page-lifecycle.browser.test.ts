@@ -25,7 +25,9 @@ afterAll(async () => {
 })
 
 describe('page', () => {
-  it('sleeping laptop: leaves its room, and returns as the same peer', { tags: ['slow'] }, async () => {
+  it('sleeping laptop: is shown as reconnecting, and gets its messages when it wakes', {
+    tags: ['slow'],
+  }, async () => {
     const laptop = await TestBrowser.launch({ webrtcBlocked: true, ownProcess: true })
     try {
       const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(laptop)])
@@ -34,16 +36,25 @@ describe('page', () => {
       await Promise.all([alice.sees(bob), bob.sees(alice)])
       const wake = await laptop.sleep()
       const sent = alice.sends('while you slept', { to: bob })
-      await alice.sees()
+      await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
       wake()
       await Promise.all([alice.sees(bob), bob.sees(alice)])
       expect(await sent).toBe('relay')
       expect(await bob.sends('awake', { to: alice })).toBe('relay')
       expect(await bob.messages()).toEqual(['while you slept'])
-      expect(await alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`, `join ${bob.id}`])
+      expect(await alice.events()).toEqual([`join ${bob.id}`, `update ${bob.id}`, `update ${bob.id}`])
     } finally {
       await laptop.close()
     }
+  })
+
+  it.each([
+    ['is closed', ({ page }: PageClient) => page.close()],
+    ['navigates away', ({ page }: PageClient) => page.goto('about:blank')],
+  ])('page: leaves its room at once when it %s', async (_, end) => {
+    const [alice, bob] = await openPair(browser, edge.url)
+    await end(bob)
+    await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
   })
 
   it('hidden page: stays in its room, though its timers do not run', { tags: ['slow'] }, async () => {

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Room, Waypost } from '../../client/index.ts'
+import { RECONNECT_GRACE_MS } from '../../protocol/core/timeouts.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -31,7 +32,7 @@ beforeAll(async () => {
 afterAll(() => Promise.all((edges ?? []).map((edge) => edge.stop())))
 
 describe('peer whose network goes silent', () => {
-  /** Returns how long it takes until three others have seen the peer leave. */
+  /** Returns how long it takes until three others show the peer as reconnecting. */
   async function measure(edge: LocalEdge): Promise<number> {
     const proxy = await FlakyProxy.before(edge.port)
     const name = newRoom()
@@ -41,19 +42,23 @@ describe('peer whose network goes silent', () => {
     for (const other of others) await expect.poll(() => other.room.peers.length).toBe(3)
     proxy.goSilent()
     const beganAtMs = performance.now()
-    for (const { left } of others) await expect.poll(() => left, { timeout: 60_000 }).toEqual([waypost.id])
+    const stateFor = ({ room }: Member) => room.peers.find(({ id }) => id === waypost.id)?.state
+    for (const other of others)
+      await expect.poll(() => stateFor(other), { timeout: 60_000 }).toBe('reconnecting')
     const tookMs = performance.now() - beganAtMs
+    for (const { left } of others)
+      await expect.poll(() => left, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual([waypost.id])
     await waypost.close()
     await proxy.close()
     return tookMs
   }
 
-  it('silent peer: leaves its room within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS', {
+  it('silent peer: is noticed within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and then leaves', {
     tags: ['slow'],
   }, async () => {
     const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
     process.stdout.write(
-      `presence: left after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms\n`,
+      `presence: noticed after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms\n`,
     )
     expect(byDefault).toBeLessThan(45_000)
     expect(configured).toBeLessThan(3_000 + 12_000)
@@ -95,9 +100,9 @@ describe('client whose network fails', () => {
     const bob = await join(proxy.url, name)
     await expect.poll(() => alice.room.peers[0]?.presence).toEqual({ name: 'Ada' })
     proxy.goSilent()
-    await expect.poll(() => alice.left).toEqual([bob.waypost.id])
+    await expect.poll(() => alice.left, { timeout: 2 * RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
     proxy.speak()
-    await expect.poll(() => idsIn(alice)).toEqual([bob.waypost.id])
+    await expect.poll(() => idsIn(alice), { timeout: RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
     try {
       await expect.poll(() => alice.room.peers[0]?.presence, { timeout: 5_000 }).toEqual({ name: 'Ada' })
     } finally {

@@ -47,7 +47,15 @@ it('tunnel: two pages behind the proxy chat, go direct, and notice a crashed pag
   })
   await bob.dies()
   // Sooner than the room's presence timeout.
-  await expect.poll(() => alice.events(), { timeout: 20_000 }).toContain(`leave ${bob.id}`)
+  await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
+  await browser.closePages()
+})
+
+it('tunnel: a page that navigates away leaves its room at once', { tags: ['slow'] }, async () => {
+  const [alice, bob] = await openPair(browser, proxy.url, { relayOnly: true })
+  await alice.sends('hello')
+  await bob.page.goto('about:blank')
+  await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
   await browser.closePages()
 })
 
