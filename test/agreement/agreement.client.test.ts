@@ -157,7 +157,7 @@ it('agreement: an administrator deletes it, which lifts its bans and makes its m
   const heard: unknown[] = []
   rooms[0].channel('chat').on('message', (message) => void heard.push(message))
   const again = await eve.join(name)
-  await again.channel('chat').send('back', { to: ada.id })
+  await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({ code: 'declined' })
   expect([rooms[0].peers, heard]).toEqual([[], []])
   expect((await openAgreement(again)).members).toEqual([eve.id])
 })

@@ -11,7 +11,7 @@ import type { SendOptions, To, Via } from './types.ts'
 
 export interface OwnerSendOptions extends SendOptions {
   readonly to?: To
-  /** The message need not wait for earlier room-wide ones. */
+  /** The message waits neither for earlier room-wide ones nor for a slow listener. */
   readonly isUnordered?: boolean
 }
 

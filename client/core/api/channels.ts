@@ -4,14 +4,13 @@ import { WaypostError } from '../../../protocol/core/errors.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/negotiation/limits.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
-import { Queue } from '../../../protocol/core/queue.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room-delivery/messages.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import { checkChoice, checkDuration, checkOptions } from '../options.ts'
 import type { Tab } from '../types.ts'
-import { type ChannelMessage, type ChannelOwner, reject } from './channel-owner.ts'
+import { type ChannelMessage, type ChannelOwner, type Handling, reject } from './channel-owner.ts'
 import { isThenable, Listeners, report } from './listeners.ts'
 import { Requests } from './requests.ts'
 import type { IncomingStream } from './transfers.ts'
@@ -19,6 +18,7 @@ import type {
   ByteStream,
   ChannelEvents,
   ChannelOptions,
+  Contact,
   Limits,
   MailOptions,
   MailReceipt,
@@ -36,15 +36,19 @@ const NAME_LENGTH_MAX = 128
 const RESERVED = 'waypost/'
 /** Random, so that a sender's tabs need not agree. */
 const MESSAGE_ID_BYTES = 16
-/** Bytes of all messages that wait for a first listener. Above this, new messages are rejected. */
-const WAITING_BYTES_MAX = 32 * 2 ** 20
+/**
+ * Bytes that wait for a first listener, from one peer and from all. Above this, new messages are rejected. One peer's share is smaller, so
+ * that it cannot use up the space of the others.
+ */
+const WAITING_BYTES_OF_PEER_MAX = 20 * 2 ** 20
+const WAITING_BYTES_MAX = 64 * 2 ** 20
+/** Peers may write to any name. A channel that the application has not opened counts this much against the peer that named it. */
+const CHANNEL_BYTES = 8_192
 /** Each waiting message counts this much more than its size, for the memory of its record. */
 const WAITING_OVERHEAD_BYTES = 512
 
 /** Streams and files of a channel that wait for its first listener. Above this, new ones are refused. */
 const WAITING_STREAMS_MAX = 16
-/** Channels of one room. Peers may write to any name, so above this, messages for further names are rejected. */
-const CHANNELS_MAX = 1_000
 /** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
 const TTL_MAX_MS = 30 * 24 * 3_600_000
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
@@ -60,7 +64,7 @@ export function isReservedChannel(name: string): boolean {
  * - a request: channel, id, message, number
  * - a reply: number, reply. If the listener failed: number alone.
  */
-export class Channels<From> {
+export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly #channels = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
@@ -69,6 +73,9 @@ export class Channels<From> {
   /** Begins at random, so that a late reply to an earlier page answers nothing. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
+  readonly #waitingBytesOf = new Map<string, number>()
+  /** Messages whose listeners are still working. They occupy the window of their link. */
+  readonly #busy = new Set<Handling>()
   /** Number of reliable messages of the application whose `send()` has not settled. */
   unsent = 0
 
@@ -105,7 +112,7 @@ export class Channels<From> {
       return this.#reject(message, 'invalid')
     if (this.#channels.has(channel)) return this.#channel(channel).receive(message)
     if (isReservedChannel(channel)) return this.#reject(message, 'invalid')
-    if (this.#channels.size >= CHANNELS_MAX) return this.#reject(message, 'overloaded')
+    if (!this.#hold(message.from, CHANNEL_BYTES)) return this.#reject(message, 'overloaded')
     this.#channel(channel).receive(message)
   }
 
@@ -115,7 +122,7 @@ export class Channels<From> {
   }
 
   receiveStream(incoming: IncomingStream, from: From): void {
-    if (this.#channels.size >= CHANNELS_MAX && !this.#channels.has(incoming.channel))
+    if (!this.#channels.has(incoming.channel) && !this.#hold(from, CHANNEL_BYTES))
       incoming.stream.refuse('too-many-waiting')
     else this.#channel(incoming.channel).receiveStream(incoming, from)
   }
@@ -135,6 +142,8 @@ export class Channels<From> {
 
   close(error: WaypostError): void {
     this.#requests.close(error)
+    // Other rooms share the links, and must not wait for the listeners of this one.
+    if (this.#owner.room !== '') for (const handling of this.#busy) handling.finish()
   }
 
   #channel(name: string): NamedChannel<From> {
@@ -152,7 +161,8 @@ export class Channels<From> {
         checkOptions('sendFile', options, TRANSFER_OPTIONS)
         return (await import('./transfers.ts')).sendFile(this.#owner, name, file, options)
       },
-      hold: (bytes) => this.#hold(bytes),
+      hold: (from, bytes) => this.#hold(from, bytes),
+      busy: this.#busy,
       reject: (message, reason) => this.#reject(message, reason),
     })
     this.#channels.set(name, channel)
@@ -160,9 +170,12 @@ export class Channels<From> {
   }
 
   /** Returns false if too much waits already. A negative number makes room. */
-  #hold(bytes: number): boolean {
-    if (this.#waitingBytes + bytes > WAITING_BYTES_MAX) return false
+  #hold({ id }: From, bytes: number): boolean {
+    const ofPeer = (this.#waitingBytesOf.get(id) ?? 0) + bytes
+    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) return false
     this.#waitingBytes += bytes
+    if (ofPeer > 0) this.#waitingBytesOf.set(id, ofPeer)
+    else this.#waitingBytesOf.delete(id)
     return true
   }
 
@@ -209,17 +222,19 @@ interface ChannelPort<From> {
   reply(message: ChannelMessage<From>, results: readonly unknown[]): void
   open(options: Limits & { readonly to: To }): Promise<ByteStream>
   sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
-  hold(bytes: number): boolean
+  hold(from: From, bytes: number): boolean
+  readonly busy: Set<Handling>
   reject(message: ChannelMessage<From>, reason: Rejection): void
 }
 
 interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
-  readonly value: unknown
-  /** The schema that the value has passed. */
-  readonly schema: Schema<unknown> | undefined
-  /** What it counts against `WAITING_BYTES_MAX`. */
-  readonly cost: number
+  /** The schema that checks it, or has checked it. */
+  schema?: Schema<unknown> | undefined
+  /** Undefined while an asynchronous schema is working. */
+  checked?: Validation | undefined
+  /** What it counts against the limits for waiting. Undefined until it waits for a listener. */
+  cost?: number
 }
 
 class NamedChannel<From> {
@@ -233,9 +248,9 @@ class NamedChannel<From> {
     'receipt',
   ])
   readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
-  readonly #waiting = new Queue<WaitingMessage<From>>()
-  /** Messages behind one that an asynchronous schema is still checking. Undefined while there is no such check. */
-  #unchecked: Queue<ChannelMessage<From>> | undefined
+  /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
+  readonly #waiting = new Set<WaitingMessage<From>>()
+  #isDelivering = false
 
   constructor(port: ChannelPort<From>) {
     this.#port = port
@@ -254,33 +269,46 @@ class NamedChannel<From> {
   }
 
   receive(message: ChannelMessage<From>): void {
-    if (this.#unchecked !== undefined) return this.#unchecked.push(message)
-    const { schema } = this
-    const checked = validate(schema, message.values[2])
-    if (!(checked instanceof Promise)) return this.#checked(message, schema, checked)
-    const behind = new Queue<ChannelMessage<From>>()
-    this.#unchecked = behind
-    void checked.then((result) => {
-      this.#checked(message, schema, result)
-      this.#unchecked = undefined
-      for (const next of behind) this.receive(next)
-    })
+    const waiting = { message }
+    this.#waiting.add(waiting)
+    this.#check(waiting)
   }
 
-  #checked(
-    message: ChannelMessage<From>,
-    schema: Schema<unknown> | undefined,
-    { value, issues }: Validation,
-  ): void {
-    if (issues !== undefined) return this.#port.reject(message, 'invalid')
-    if (this.#waiting.length === 0 && this.listeners.has('message')) return this.#deliver(message, value)
+  #check(waiting: WaitingMessage<From>): void {
+    const { schema } = this
+    const done = (checked: Validation) => {
+      if (waiting.schema !== schema) return
+      waiting.checked = checked
+      if (checked.issues !== undefined) this.#reject(waiting, 'invalid')
+      else if (!this.listeners.has('message') && waiting.cost === undefined) this.#keep(waiting)
+      this.#deliverMessages()
+    }
+    waiting.schema = schema
+    waiting.checked = undefined
+    const result = validate(schema, waiting.message.values[2])
+    if (result instanceof Promise) void result.then(done)
+    else done(result)
+  }
+
+  /** Keeps the message for the first listener. */
+  #keep(waiting: WaitingMessage<From>): void {
+    const { from, via, size, handling } = waiting.message
     // Mail has limits of its own, and its mailbox keeps it until a listener has handled it.
-    const isMail = message.via === 'mailbox'
-    const cost = isMail ? 0 : message.size + WAITING_OVERHEAD_BYTES
-    if (!this.#port.hold(cost)) return this.#port.reject(message, 'overloaded')
-    // Otherwise, a channel without a listener would fill the link's window and block all others.
-    if (!isMail) message.handling.finish()
-    this.#waiting.push({ message, value, schema, cost })
+    if (via === 'mailbox') return
+    const cost = size + WAITING_OVERHEAD_BYTES
+    if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
+    waiting.cost = cost
+    handling.finish() // Otherwise, a channel without a listener would fill the link's window and block all others.
+  }
+
+  #reject(waiting: WaitingMessage<From>, reason: Rejection): void {
+    this.#remove(waiting)
+    this.#port.reject(waiting.message, reason)
+  }
+
+  #remove(waiting: WaitingMessage<From>): void {
+    this.#waiting.delete(waiting)
+    if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
   }
 
   /** Streams that wait for a listener hold little memory, because their senders wait as well. */
@@ -307,15 +335,22 @@ class NamedChannel<From> {
 
   #deliverWaiting(): void {
     this.#deliverStreams()
-    if (!this.listeners.has('message')) return
-    const waiting = [...this.#waiting]
-    this.#waiting.clear()
-    for (const { message, value, schema, cost } of waiting) {
-      this.#port.hold(-cost)
+    this.#deliverMessages()
+  }
+
+  #deliverMessages(): void {
+    if (this.#isDelivering) return
+    this.#isDelivering = true
+    for (const waiting of this.#waiting) {
+      if (!this.listeners.has('message')) break
       // The application may have opened the channel with its schema only after the message came.
-      if (schema === this.schema) this.#checked(message, schema, { value })
-      else this.receive(message)
+      if (waiting.schema !== this.schema) this.#check(waiting)
+      if (waiting.checked === undefined) break
+      if (!this.#waiting.has(waiting)) continue
+      this.#remove(waiting)
+      this.#deliver(waiting.message, waiting.checked.value)
     }
+    this.#isDelivering = false
   }
 
   #deliver(message: ChannelMessage<From>, value: unknown): void {
@@ -328,7 +363,9 @@ class NamedChannel<From> {
     })
     const isRequest = values.length >= 4
     if (!isRequest && !results.some(isThenable)) return handling.finish()
+    this.#port.busy.add(handling)
     void Promise.all(results).then((results) => {
+      this.#port.busy.delete(handling)
       handling.finish()
       if (isRequest) this.#port.reply(message, results)
     })

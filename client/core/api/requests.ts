@@ -63,11 +63,11 @@ export class Requests {
   }
 
   /** The reply is the first result that is not undefined. */
-  reply({ tab, values, position }: ReceivedMessage, results: readonly unknown[]): void {
+  reply({ tab, values }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
     // We cannot know how long the caller waits, so the reply waits for as long as any message can.
-    const options = { to: tab, timeoutMs: LINK_TTL_MS, isUnordered: position === undefined }
+    const options = { to: tab, timeoutMs: LINK_TTL_MS, isUnordered: true }
     const send = (items: readonly unknown[]) => {
       const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
       if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)

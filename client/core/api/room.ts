@@ -33,6 +33,9 @@ import type { RosterPresence } from './roster-presence.ts'
 import type { IncomingStream } from './transfers.ts'
 import type { Peer, Room, RoomEvents, RoomState, To, Via } from './types.ts'
 
+/** A page whose timers still run this long after `pagehide` has been restored. */
+const PAGE_GONE_MS = 1_000
+
 export interface RoomClient extends DeliveryClient {
   readonly features: ClientFeatures | undefined
   /** The last version that a presence of this client had. It also grows across joins, because members may remember an earlier one. */
@@ -465,14 +468,24 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   async #close(): Promise<void> {
     if (this.#state === 'closed') return
-    // A direct link would keep us in the room for a member that the edge cannot tell about our leave.
-    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
-    for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // It fails only if the link is gone, which tells them too.
+    this.#sayGoodbye()
     // The name must be free before a `state` listener joins the room again.
     const leaving = this.#active.leave(this.delivery.flush())
     this.stateChanged('closed')
     await leaving
+  }
+
+  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence takes the goodbye back. */
+  pageHidden(): void {
+    this.#sayGoodbye()
+    setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
+  }
+
+  /** A direct link would keep us in the room for a member that the edge cannot tell about our leave. */
+  #sayGoodbye(): void {
+    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
+    for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // It fails only if the link is gone, which tells them too.
   }
 
   #stop(error: WaypostError): void {

@@ -10,6 +10,7 @@ import type { RoomConnection } from '../room/room-connection.ts'
 import type { Tab } from '../types.ts'
 import { type ReceivedMessage, tryDecodeCbor, UNACKNOWLEDGED } from './channel-owner.ts'
 import type { Channels } from './channels.ts'
+import type { Contact } from './types.ts'
 
 /** The start of the key's hash, so a member cannot give a wrong key for an id. */
 const KEY_ID_BYTES = 8
@@ -167,7 +168,7 @@ interface PresenceRoom {
   receive(message: ReceivedMessage): void
 }
 
-export function openRosterPresence<From>(
+export function openRosterPresence<From extends Contact>(
   room: PresenceRoom,
   { suite, identity }: Pick<ClientParts, 'identity' | 'suite'>,
   connection: RoomConnection,

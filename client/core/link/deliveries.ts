@@ -73,7 +73,10 @@ export class Deliveries {
       )
     if (outcome !== 'abandoned') return rejectionError(outcome)
     if (this.#isClosing) return new WaypostError('closed', 'closed before the peer acknowledged')
-    return new WaypostError('peer-unreachable', 'the peer left and did not come back')
+    return new WaypostError(
+      'peer-unreachable',
+      'the peer left before it acknowledged the message, which may or may not have arrived',
+    )
   }
 }
 

@@ -280,7 +280,8 @@ export class PeerLink implements Tab, ConnectableLink {
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     const bytes = data.length // The closures must not keep the data.
     const consumed = () => this.#runner.give({ kind: 'consumed', lane, bytes })
-    if (lane !== 'control') return this.#listener.receiveService(this, lane, data, consumed)
+    if (lane === 'streams' || lane === 'service')
+      return this.#listener.receiveService(this, lane, data, consumed)
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
       if (state !== 'undecided') return

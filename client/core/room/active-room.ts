@@ -8,6 +8,7 @@ import type { BroadcastReport, EndReason } from '../../../protocol/core/room-cli
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
 import { loadFailed } from '../edge/load-failure.ts'
+import { nowMs, setAlarm } from '../machine-runner.ts'
 import type { RoomStatus } from '../types.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener } from './room-connection.ts'
@@ -43,7 +44,8 @@ const FAREWELL_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
-  readonly timeoutMs: number
+  /** The default for `wait()`. */
+  readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
   state: RoomState | 'joining' = 'joining'
@@ -59,12 +61,19 @@ export class ActiveRoom {
 
   constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
     this.name = name
-    this.timeoutMs = timeoutMs
+    this.#timeoutMs = timeoutMs
     this.password = password
     this.#owner = owner
     const { network, identity, edges } = owner.parts
     this.connection = new RoomConnection(
-      { name, network, identity, edges, metadata: new Uint8Array(), firstJoinWithinMs: timeoutMs },
+      {
+        name,
+        network,
+        identity,
+        edges,
+        metadata: new Uint8Array(),
+        firstJoinWithinMs: Number.POSITIVE_INFINITY,
+      },
       this.#listener(),
     )
     this.#entering.promise.catch(() => {}) // Each caller of `wait()` gets the error.
@@ -109,25 +118,38 @@ export class ActiveRoom {
     if (this.state === 'joined' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
-  /** Resolves when we are in the room. If all callers have aborted, we do not enter. */
-  wait(signal?: AbortSignal): Promise<void> {
+  /** Resolves when we are in the room. Each caller has its own limits. If all callers have given up, we do not enter. */
+  wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const stop = () => {
+      alarm?.cancel()
+      signal?.removeEventListener('abort', abort)
+    }
+    const giveUp = (error: WaypostError) => {
+      stop()
+      reject(error)
+      if (--this.#waiting === 0 && this.state === 'joining') void this.leave()
+    }
+    const abort = () =>
+      giveUp(
+        new WaypostError('aborted', `joining '${this.name}' was aborted`, {
+          cause: signal?.reason as unknown,
+        }),
+      )
+    const alarm = Number.isFinite(timeoutMs)
+      ? setAlarm(nowMs() + timeoutMs, () => giveUp(this.#timeoutError()))
+      : undefined
     this.#waiting++
-    return new Promise((resolve, reject) => {
-      const abort = () => {
-        reject(
-          new WaypostError('aborted', `joining '${this.name}' was aborted`, {
-            cause: signal?.reason as unknown,
-          }),
-        )
-        this.#waiting--
-        if (this.#waiting === 0 && this.state === 'joining') void this.leave()
-      }
-      if (signal?.aborted) return abort()
-      signal?.addEventListener('abort', abort, { once: true })
-      void this.#entering.promise
-        .then(resolve, reject)
-        .finally(() => signal?.removeEventListener('abort', abort))
-    })
+    signal?.addEventListener('abort', abort)
+    if (signal?.aborted) abort()
+    void this.#entering.promise.then(resolve, reject).finally(stop)
+    return promise
+  }
+
+  #timeoutError(): WaypostError {
+    const { machine, problem, edge } = this.connection
+    if (machine.state !== 'joined') return roomErrorOf('unreachable', this.name, problem, edge)
+    return new WaypostError('timeout', `the members of '${this.name}' did not confirm the password`)
   }
 
   /** Leaves when last messages have arrived and `sending` has settled, or after a second. */

@@ -37,7 +37,6 @@ type Heard = Parameters<RoomListener['heard']>
 
 interface ProtectedRoom {
   readonly password: unknown
-  readonly timeoutMs: number
   readonly connection: RoomConnection
   fail(error: unknown): void
 }
@@ -45,7 +44,7 @@ interface ProtectedRoom {
 interface PasswordCheck {
   readonly member: KnownMember
   /** The member was in the room before us. */
-  readonly isEarlier: boolean
+  isEarlier: boolean
   readonly nonce: Uint8Array
   state: 'asked' | 'verifying' | 'same' | 'different'
   theirNonce?: Uint8Array
@@ -79,28 +78,25 @@ class PasswordFilter implements RoomListener {
   readonly #key: Uint8Array
   readonly #listener: RoomListener
   readonly #checks = new Map<KnownMember, PasswordCheck>()
-  readonly #deadlineMs: number
   /** `accepted`: the password is right, and proofs of more members are expected. */
   #state: 'connecting' | 'asking' | 'accepted' | 'inside' = 'connecting'
   #proofTimer: Timer | undefined
-  #joinTimer: Timer | undefined
+  #hasEntered = false
 
   constructor(room: ProtectedRoom, owner: BroadcastOwner, key: Uint8Array) {
     this.#room = room
     this.#owner = owner
     this.#key = key
     this.#listener = room.connection.listener
-    this.#deadlineMs = nowMs() + room.timeoutMs
   }
 
   entered(): void {
     for (const check of this.#checks.values()) this.#challenge(check)
-    if (this.#state === 'inside') return this.#listener.entered(true)
+    // If all members timed out while we were away, the room would look empty until they have proved the password again.
+    if (this.#state === 'inside' && this.proven.size > 0) return this.#listener.entered(true)
+    if (this.#state === 'inside') this.#state = 'accepted'
     if (this.#state === 'connecting') this.#state = 'asking'
-    this.#joinTimer ??= setTimeout(() => {
-      const { name } = this.#room.connection
-      this.#room.fail(new WaypostError('timeout', `the members of '${name}' did not confirm the password`))
-    }, this.#deadlineMs - nowMs())
+    for (const check of this.#checks.values()) check.isEarlier ||= this.#hasEntered
     this.#waitForProofs(PROOF_WAIT_MS)
     this.#decide()
   }
@@ -165,7 +161,7 @@ class PasswordFilter implements RoomListener {
   }
 
   ended(...end: Parameters<RoomListener['ended']>): void {
-    this.#stopTimers()
+    clearTimeout(this.#proofTimer)
     this.#listener.ended(...end)
   }
 
@@ -252,9 +248,10 @@ class PasswordFilter implements RoomListener {
     if (this.#state === 'asking' && earlier.has('different')) return this.#room.fail(wrongPasswordError(name))
     this.#accept()
     this.#state = 'inside'
-    this.#stopTimers()
+    clearTimeout(this.#proofTimer)
     for (const check of checks) if (check.state === 'same') this.#show(check)
-    this.#listener.entered(false)
+    this.#listener.entered(this.#hasEntered)
+    this.#hasEntered = true
   }
 
   #show({ member, held }: PasswordCheck): void {
@@ -264,10 +261,5 @@ class PasswordFilter implements RoomListener {
     this.proven.add(member)
     this.#listener.arrived(member)
     for (const frame of held.splice(0)) this.#listener.heard(...frame)
-  }
-
-  #stopTimers(): void {
-    clearTimeout(this.#proofTimer)
-    clearTimeout(this.#joinTimer)
   }
 }

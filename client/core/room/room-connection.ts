@@ -106,6 +106,15 @@ export class RoomConnection {
     this.give({ kind: 'start' })
   }
 
+  /** The best explanation of why there is no socket. */
+  get problem(): unknown {
+    return this.#socket.cause
+  }
+
+  get edge(): URL {
+    return this.#socket.edge.url
+  }
+
   /** The hello that all members have got. A link that starts a handshake while we enter waits for their answer to it. */
   get sentHello(): Hello | undefined {
     return this.#isGreeted ? this.#hello : undefined
@@ -165,7 +174,7 @@ export class RoomConnection {
         this.#host.stop()
         this.#socket.stop()
         this.#forgetHello()
-        return this.listener.ended(effect.reason, this.#socket.cause, this.#socket.edge.url)
+        return this.listener.ended(effect.reason, this.problem, this.edge)
       default:
         return this.#socket.perform(effect)
     }

@@ -4,6 +4,7 @@
 import { WaypostError } from '../../../protocol/core/errors.ts'
 import type { Reach } from '../../../protocol/core/membership/machine.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
 import type { BroadcastReport } from '../../../protocol/core/room-client/types.ts'
 import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room-delivery/inbox.ts'
 import {
@@ -118,11 +119,12 @@ export class RoomDelivery {
 
   // ---- members and the edge --------------------------------------------------------------------------------------------
 
-  added(tab: Tab): void {
+  added(tab: KnownMember): void {
     const member = tab.connectionId
     this.#members.set(member, tab)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
     this.#outbox.give({ kind: 'added', member })
+    if (tab.cameWhileAway) this.#inbox.give({ kind: 'cameWhileAway', member })
   }
 
   /** We send the member nothing more. */
@@ -196,12 +198,12 @@ export class RoomDelivery {
     return sending
   }
 
-  /** Like `sendTo`, but the message does not wait for room-wide ones. */
+  /** Like `sendTo`, but the message waits neither for room-wide ones nor for a slow listener. */
   sendUnordered(
     member: string,
     bytes: Uint8Array,
     options: LinkSendOptions,
-    lane: Lane = 'control',
+    lane: Lane = 'replies',
   ): Promise<Via> {
     const link = this.#client.links.all.get(member)
     return this.#track(
@@ -256,7 +258,7 @@ export class RoomDelivery {
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
     const options = (!isRoomWide && pending?.options) || { priority: PRIORITIES[stream] ?? 'normal' }
     const settled = (outcome: LinkOutcome) => this.#outbox.give({ kind: 'linkSettled', message, outcome })
-    this.sendUnordered(member, bytes, options).then(
+    this.sendUnordered(member, bytes, options, 'control').then(
       (via) => {
         settled('delivered')
         pending?.resolve(via)
@@ -296,7 +298,7 @@ export class RoomDelivery {
           pending.error ??
             new WaypostError(
               'peer-unreachable',
-              'we lost the peers in the room before any of them confirmed the message',
+              'we lost the peers in the room before any of them confirmed the message; it may still arrive',
             ),
         )
     }

@@ -31,7 +31,7 @@ import { SendingLane } from './sender.ts'
 /** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
 export type ChannelName = 'control' | 'bulk' | 'gossip'
 
-const CHANNEL_OF = { control: 'control', streams: 'bulk', service: 'control' } as const
+const CHANNEL_OF = { replies: 'control', control: 'control', streams: 'bulk', service: 'control' } as const
 
 export type LinkInput =
   | {
@@ -49,7 +49,7 @@ export type LinkInput =
   /** `health` judges the direct path. It comes with the path, because most links of a page have none when they begin. */
   | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
-  /** The host will deliver this message of the lane `control`, unless it gives a rejection. */
+  /** The host will deliver this message, unless it gives a rejection. */
   | { readonly kind: 'verdict'; readonly ticket: Ticket; readonly rejection?: Rejection | undefined }
   /** The application has consumed a message of this size. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
@@ -93,6 +93,7 @@ export type LinkEffect =
 
 /** Identifies a received message. */
 export interface Ticket {
+  readonly lane: Lane
   readonly epoch: number
   readonly seq: number
 }
@@ -103,7 +104,7 @@ export interface ReadPosition extends Acknowledgement {
 }
 
 export interface LinkOptions {
-  /** Messages of the lane `control` are acknowledged only after the host's `verdict`. */
+  /** Messages of the lanes `control` and `replies` are acknowledged only after the host's `verdict`. */
   readonly needsVerdicts?: boolean
   readonly resumeAt?: ReadPosition | undefined
 }
@@ -228,8 +229,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return
       case 'verdict':
         if (input.ticket.epoch !== this.#receiving?.epoch) return
-        this.#receiving.lanes.control?.decide(input.ticket.seq, input.rejection)
-        return this.#owe('control', this.#owed.get('control') ?? this.#path)
+        this.#receiving.lanes[input.ticket.lane]?.decide(input.ticket.seq, input.rejection)
+        return this.#owe(input.ticket.lane, this.#owed.get(input.ticket.lane) ?? this.#path)
       case 'consumed':
         return this.#consumed(input.lane, input.bytes)
       case 'abandon':
@@ -307,7 +308,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (frame.base > frame.seq) return this.#do({ kind: 'drop', reason: 'malformed' })
     const receiving = this.#receivingFor(frame.epoch)
     if (receiving === undefined) return this.#do({ kind: 'drop', reason: 'stale' })
-    const needsVerdicts = this.#needsVerdicts && frame.lane === 'control'
+    const needsVerdicts = this.#needsVerdicts && (frame.lane === 'control' || frame.lane === 'replies')
     const lane =
       receiving.lanes[frame.lane] ??
       new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
@@ -317,7 +318,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#owe(frame.lane, path)
     this.#expectsVerdict = needsVerdicts && messages.length > 0
     for (const { data, seq } of messages)
-      this.#do({ kind: 'deliver', lane: frame.lane, data, via: path, ticket: { epoch: frame.epoch, seq } })
+      this.#do({
+        kind: 'deliver',
+        lane: frame.lane,
+        data,
+        via: path,
+        ticket: { lane: frame.lane, epoch: frame.epoch, seq },
+      })
   }
 
   /** A higher epoch means that the peer forgot the link and began again. A lower one is late. */

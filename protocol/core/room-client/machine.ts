@@ -254,8 +254,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** Ignores our own entry. */
   #memberSeen(member: RosterMember, hello?: Uint8Array): void {
     if (equalBytes(member.session, this.#config.session)) return
-    for (const change of this.roster.see(member))
+    for (const change of this.roster.see(member)) {
+      if (change.kind === 'arrived')
+        change.member.cameWhileAway = this.#hasJoined && this.state === 'connecting'
       this.#emit(change.kind === 'arrived' && hello?.length ? { ...change, hello } : change)
+    }
   }
 
   #changed(changes: readonly RosterChange[]): void {

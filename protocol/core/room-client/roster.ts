@@ -37,6 +37,8 @@ export interface KnownMember {
   graceUntilMs: number
   /** True while our direct link to the member is alive. */
   isLinked: boolean
+  /** True if the member joined while we were cut off. */
+  cameWhileAway?: boolean
 }
 
 /** `left`: the member or we left on purpose. `timeout`: it did not come back. `revoked`: it or we lost access. */

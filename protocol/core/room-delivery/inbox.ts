@@ -35,6 +35,8 @@ export type InboxInput<Message> =
   | { readonly kind: 'status'; readonly member: string; readonly status: Status<Message | undefined> }
   /** The member has reconnected, or we have. */
   | { readonly kind: 'returned'; readonly member: string }
+  /** The member joined while we were cut off. It may have sent messages without knowing of us. */
+  | { readonly kind: 'cameWhileAway'; readonly member: string }
   /** A frame of the member could not be decrypted. */
   | { readonly kind: 'frameLost'; readonly member: string }
   /** Our socket is lost, so we cannot tell what these members send until they return. */
@@ -122,8 +124,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         this.#repairs.delete(sender)
         return this.#watch(sender, nowMs, 0)
       }
+      case 'cameWhileAway':
       case 'frameLost': {
         const sender = this.#senderOf(input.member)
+        if (input.kind === 'cameWhileAway') for (const stream of sender.streams) expectFromStart(stream)
         sender.isInDoubt = true
         return this.#watch(sender, nowMs)
       }
@@ -296,6 +300,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
 function newStream<Message>(): Stream<Message> {
   return { next: 0, highest: 0, roomWide: new Map(), addressed: new Queue(), skips: 'before-first' }
+}
+
+function expectFromStart(stream: Stream<unknown>): void {
+  if (stream.next > 0) return
+  stream.next = 1
+  stream.skips = 'nothing'
 }
 
 function hasGap({ next, highest }: Stream<unknown>): boolean {

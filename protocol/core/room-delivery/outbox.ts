@@ -4,7 +4,7 @@
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are in the room and
 //    nobody else is.
-// 2. A status never declares a message lost that is still in the link's queue.
+// 2. A status never declares a message lost that is still in the link's queue, or on its way to the edge.
 // 3. A member gets no repair of a message that was sent before it arrived, and none twice.
 // 4. No member's progress affects when another one gets a message.
 
@@ -32,7 +32,7 @@ const KEPT_BYTES_MAX = 4 * MIB
 export const FORMER_MEMBERS_MAX = 1_000
 
 interface Send {
-  /** Identifies the call. It is not 0, and fits into 32 bits. */
+  /** Identifies the call. Tokens count up from 1, and fit into 32 bits. */
   readonly token: number
   /** The index of the priority. */
   readonly stream: number
@@ -126,8 +126,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #members = new Map<string, Member>()
   readonly #former = new Map<string, Member>()
   readonly #unsettled = new Map<number, Unsettled>()
-  /** The frames whose senders still wait for the edge. */
-  readonly #unconfirmed = new Set<number>()
+  /** The frames whose senders still wait for the edge, oldest first. They stay here even if `#kept` has no room for them. */
+  readonly #unconfirmed = new Map<number, KeptFrame>()
   /** Sends that were made while we were cut off and knew no members. */
   #unsent: Send[] = []
   readonly #kept = new Queue<KeptFrame>()
@@ -254,9 +254,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (this.#unconfirmed.size + this.#unsent.length >= UNCONFIRMED_MAX) return settle('queue-full')
     if (!this.#isOnline && (members.length === 0 || this.#unsent.length > 0))
       return void this.#unsent.push(send)
-    if (members.length === 0) return settle('empty')
+    // The message gets a number even in an empty room, so that a member that has timed out sees the gap when it returns.
     const number = this.#countOf(stream) + 1
     this.counts[stream] = number
+    if (members.length === 0) return settle('empty')
     const blocked = members.filter((member) => streamOf(member, stream).blockedBy !== undefined)
     const frameBytes = POSITION_BYTES_MAX + ALIAS_BYTES_MAX * blocked.length + data.length
     const isFrame = members.length >= SMALL_ROOM_PEERS_MAX && frameBytes <= BROADCAST_BYTES_MAX
@@ -278,7 +279,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (!isFrame) return
     const byLink = blocked.map(({ alias }) => alias)
     const frame = { token, stream, data, number, byLink, untilMs: nowMs + KEPT_MS, isConfirmed: false }
-    this.#unconfirmed.add(token)
+    this.#unconfirmed.set(token, frame)
     this.#kept.push(frame)
     this.#keptBytes += data.length
     this.#sendFrame(frame)
@@ -301,7 +302,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #resendFrames(): void {
-    for (const frame of this.#kept) if (!frame.isConfirmed) this.#sendFrame(frame)
+    const frames = [...new Set([...this.#unconfirmed.values(), ...this.#kept])].filter(
+      ({ isConfirmed }) => !isConfirmed,
+    )
+    for (const frame of frames.sort((one, other) => one.token - other.token)) this.#sendFrame(frame)
   }
 
   #trim(nowMs: number): void {
@@ -322,6 +326,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       break
     }
     if (this.#unconfirmed.has(token)) this.#settle(token, 'edge')
+    for (const member of this.#members.values()) this.#sendStatusIfDue(member)
   }
 
   #linkSettled(message: LinkMessage, outcome: LinkOutcome): void {
@@ -391,7 +396,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendStatus(member: Member, next?: readonly number[]): void {
     member.needsStatus = false
     const streams = member.streams.map((stream, index): StreamStatus => {
-      const through = this.#throughOf(stream, index)
+      const through = Math.min(
+        this.#throughOf(stream, index),
+        next === undefined ? Number.POSITIVE_INFINITY : this.#confirmedThrough(index),
+      )
       member.needsStatus ||= stream.uncertain > through
       if (next === undefined) return [stream.first, through, []]
       const from = Math.max(stream.repairFrom, next[index] ?? 0)
@@ -413,6 +421,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #throughOf({ pending }: MemberStream, index: number): number {
     const [oldest] = pending
     return oldest?.after ?? this.#countOf(index)
+  }
+
+  /** Frames that are on their way to the edge need no repair, and are not lost. */
+  #confirmedThrough(stream: number): number {
+    const oldest = this.#isOnline
+      ? [...this.#unconfirmed.values()].find((frame) => frame.stream === stream)
+      : undefined
+    return oldest === undefined ? this.#countOf(stream) : oldest.number - 1
   }
 
   #countOf(stream: number): number {

@@ -173,7 +173,7 @@ it('spectator: receives, but cannot send or show presence, even with a modified 
     )
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   clientOf(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
-  expect(await sendAll()).toEqual(['none', 'not-allowed', 'none', 'not-allowed'])
+  expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')
   expect(received).toEqual([])
@@ -209,7 +209,7 @@ it('removed member: cannot write to the application through a room of the DHT', 
   await eve.channel('chat').send('inside', { to: ada.id })
   await hers.close()
   await expect.poll(() => room.peers).toEqual([])
-  await eve.channel('chat').send('outside', { to: ada.id })
+  expect(await codeOf(eve.channel('chat').send('outside', { to: ada.id }))).toBe('not-allowed')
   expect(received).toEqual(['inside'])
 })
 

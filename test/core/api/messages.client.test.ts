@@ -180,7 +180,36 @@ describe('message', () => {
   })
 })
 
+describe('messages that wait for a listener', () => {
+  it('keep their order if an asynchronous schema is added in between', async () => {
+    const { ada, bob } = await pair()
+    const heard: unknown[] = []
+    for (const number of [1, 2]) await ada.channel('late').send(number)
+    bob.channel('late', { schema: { '~standard': { validate: async (value: unknown) => ({ value }) } } })
+    await ada.channel('late').send(3)
+    bob.channel('late').on('message', (number) => void heard.push(number))
+    await expect.poll(() => heard).toEqual([1, 2, 3])
+  })
+
+  it('are rejected beyond the share of their sender, which leaves room for other senders', async () => {
+    const { rooms, clients } = await openRoom(edge.url, [{}, {}, {}])
+    const to = clients[0]!.id
+    const flood = Array.from({ length: 2_500 }, (_, name) =>
+      codeOf(rooms[1]!.channel(`${name}`).send(0, { to })),
+    )
+    expect(new Set(await Promise.all(flood))).toEqual(new Set(['none', 'declined']))
+    expect(await codeOf(rooms[2]!.channel('honest').send(0, { to }))).toBe('none')
+  })
+})
+
 describe('request', () => {
+  it('request: is answered while the listener that made it fills the window of the link', async () => {
+    const { ada, bob } = await pair()
+    ada.channel('question').on('message', () => 'answer')
+    bob.channel('large').on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
+    expect(await ada.channel('large').request(new Uint8Array(3e6), { to: ada.peers[0]! })).toBe('answer')
+  })
+
   it('request: rejects as `declined` if the listener of the peer throws', async () => {
     const { ada, bob } = await pair()
     const errors: unknown[] = []

@@ -170,6 +170,31 @@ describe('repairs', () => {
     expect(room.after(1_000).received).toEqual(['(missed)'])
   })
 
+  it('tells a member that was dropped, also if the room was empty without it', () => {
+    const room = new Room(1).ada({ kind: 'removed', member: 'bob', hasLeft: false })
+    expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual(['(missed)'])
+  })
+
+  it('tells a member what a newcomer has sent while that member was cut off', () => {
+    const room = new Room(0).send('a').ada({ kind: 'added', member: 'bob' })
+    expect(room.bob({ kind: 'cameWhileAway', member: 'ada' }).after(1_000).received).toEqual(['(missed)'])
+  })
+
+  it('keeps every frame whose sender still waits, however large they are together', () => {
+    const room = new Room(12).ada({ kind: 'online', isOnline: false })
+    for (let count = 0; count < 120; count++) room.send('x'.repeat(50_000))
+    room
+      .ada({ kind: 'online', isOnline: true })
+      .bob({ kind: 'returned', member: 'ada' })
+      .after(2_000)
+      .passFrames()
+    expect([room.outcomes.length, room.received.length, room.received.includes('(missed)')]).toEqual([
+      120,
+      120,
+      false,
+    ])
+  })
+
   it('warns when a member leaves while we are cut off', () => {
     const room = new Room(3).bob({ kind: 'interrupted', members: ['ada'] })
     expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual(['(missed)'])

@@ -98,7 +98,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   linkData: frame<'linkData'>({
     kind: kind('linkData'),
     epoch: u32,
-    lane: fc.constantFrom('control', 'streams', 'service'),
+    lane: fc.constantFrom('control', 'streams', 'service', 'replies'),
     first: fc.boolean(),
     last: fc.boolean(),
     seq: u32,
@@ -108,7 +108,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   linkAck: frame<'linkAck'>({
     kind: kind('linkAck'),
     epoch: u32,
-    lane: fc.constantFrom('control', 'streams', 'service'),
+    lane: fc.constantFrom('control', 'streams', 'service', 'replies'),
     next: u32,
     windowBytes: u32,
     rejected: fc.array(fc.record({ seq: u32, reason: oneOf(REJECTION) }, { noNullPrototype: true }), {
