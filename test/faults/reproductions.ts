@@ -159,13 +159,9 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   async 'join-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     bob.proxy.refuse()
-    await until(
-      'Bob is reconnecting',
-      () => (ada.room.peers[0] as { state?: string })?.state === 'reconnecting',
-      10_000,
-    )
+    await until('Bob is reconnecting', () => ada.room.peers[0]?.state === 'reconnecting', 10_000)
     bob.proxy.recover()
-    await until('Bob is connected', () => (ada.room.peers[0] as { state?: string })?.state === 'connected')
+    await until('Bob is connected', () => ada.room.peers[0]?.state === 'connected')
     assert.deepEqual(withoutUpdates(ada), [])
   },
 

@@ -228,10 +228,7 @@ export class Workload {
       room: room && {
         state: room.state,
         version: this.#presenceVersion,
-        peers: room.peers.map(
-          ({ presence, ...peer }) =>
-            `${presence.name} v${presence.version} ${(peer as { state?: string }).state ?? 'connected'}`,
-        ),
+        peers: room.peers.map(({ presence, state }) => `${presence.name} v${presence.version} ${state}`),
       },
       sideRoom: this.#sideRoom?.peers.map(({ presence }) => `${presence.name}`),
       topic: topic && { state: topic.state, size: topic.size },
@@ -308,9 +305,7 @@ export class Workload {
       ({ type: 'peer', connectionId, name, version }) as const
     for (const peer of room.peers) this.#record({ ...sighting(peer), event: 'present' })
     for (const event of ['join', 'update', 'leave', 'missed'] as const)
-      try {
-        room.on(event as 'join', (peer) => this.#record({ ...sighting(peer), event }))
-      } catch {} // TEMPORARY
+      room.on(event, (peer) => this.#record({ ...sighting(peer), event }))
     room.on('state', this.#recordState('room'))
     // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across all three.
     const chat = room.channel<Message, Key>('chat')
