@@ -165,6 +165,10 @@ it.each<[string, Step[]]>([
   ],
   ['a lost broadcast that the room reports', [...BROADCAST, sees(9, 'bob', 'missed', 'ada')]],
   ['a lost message that the topic reports', [...TOPIC, [9, { type: 'topic-missed', client: 'bob' }]]],
+  [
+    'a late timeout in a client that was frozen',
+    [calls(1, 'ada:1', 'request'), fails(61, 'timeout'), [61, { type: 'lag', client: 'ada', ms: 50_000 }]],
+  ],
   ['a leave after the grace period', [...outage(1, 40, 'bob'), sees(31, 'ada', 'leave', 'bob')]],
 ])('fault checker: accepts %s', (_what, steps) => {
   expect(brokenRules(steps)).toEqual([])

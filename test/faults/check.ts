@@ -67,7 +67,10 @@ function* duplicateMessage(timeline: Timeline) {
         const endMs = timeline.endMsOf(first.client)
         if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later)) return first.client === later.client
         const isAfterRestart = endMs < timeline.clients.get(later.client)!.atMs
-        return first.client === later.client || (isAfterRestart && endMs > first.atMs + SLACK_MS)
+        return (
+          first.client === later.client ||
+          (isAfterRestart && timeline.runningMs(first.client, first.atMs, endMs) > 2 * SLACK_MS)
+        )
       }
       const first = call.deliveries.slice(0, index).find(isRepeatOf)
       if (first !== undefined)
@@ -122,12 +125,13 @@ function* lostBroadcast(timeline: Timeline) {
 
 // ---- 3. Order
 
-/** Mail keeps its order only within the mailbox. Topics promise no order. */
+/** Mail to an identity with several tabs or devices keeps its order only within the mailbox. Topics promise no order. */
 function* reorderedMessage(timeline: Timeline) {
   const latest = new Map<string, Key>()
   for (const delivery of timeline.all('received')) {
     const { client, key, kind, via } = delivery
-    if (!ROOM_MESSAGES.includes(kind) && via !== 'mailbox') continue
+    const isOrderedMail = kind === 'mail' && (via === 'mailbox' || !timeline.sharesIdentity(client))
+    if (!ROOM_MESSAGES.includes(kind) && !isOrderedMail) continue
     const lane = `${senderOf(key)} ${client} ${kind === 'mail'}`
     const previous = latest.get(lane)
     if (previous === undefined || numberOf(previous) <= numberOf(key)) latest.set(lane, key)
@@ -141,12 +145,8 @@ function* reorderedMessage(timeline: Timeline) {
 function* slowCall(timeline: Timeline) {
   for (const call of timeline.calls.values()) {
     if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) continue
-    const deadlineMs = call.atMs + DEFAULT_TIMEOUT_MS
-    const freezes = timeline
-      .faultsOf(call.client, call.atMs, call.outcome.atMs)
-      .filter(({ kind }) => kind === 'freeze')
-    const frozenMs = freezes.reduce((sum, { atMs, healedAtMs }) => sum + healedAtMs - atMs, 0)
-    if (call.outcome.atMs > deadlineMs + frozenMs + SLACK_MS) yield timeline.describe(call)
+    if (timeline.runningMs(call.client, call.atMs, call.outcome.atMs) > DEFAULT_TIMEOUT_MS + SLACK_MS)
+      yield timeline.describe(call)
   }
 }
 
@@ -205,7 +205,10 @@ function* lateLeave(timeline: Timeline) {
     )
     // A direct link to a crashed peer needs some seconds to count as dead.
     const allowedMs = SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 15_000 : 0)
-    if (faults.every(({ kind }) => kind === 'crash') && leave.atMs > end.atMs + allowedMs)
+    if (
+      faults.every(({ kind }) => kind === 'crash') &&
+      timeline.runningMs(leave.client, end.atMs, leave.atMs) > allowedMs
+    )
       yield `${end.client} was ${end.how} at ${timeline.time(end)}, and left ${leave.client} at ${timeline.time(leave)}`
   }
 }

@@ -71,6 +71,8 @@ export type ClientEvent =
       readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'
     } & PeerSighting)
   | { readonly type: 'topic-missed' }
+  /** The client's event loop did not run for this long, because it was frozen or the machine was busy. */
+  | { readonly type: 'lag'; readonly ms: number }
   /** The client has switched to the edge at this position of its list. */
   | { readonly type: 'edge'; readonly index: number }
   | {

@@ -33,6 +33,8 @@ export const NORMAL_CONDITIONS: Conditions = {
 /** Short, so that tokens expire during outages. */
 const TOKEN_LIFETIME_MS = 20_000
 
+const LAG_CHECK_MS = 250
+
 const realNow = Date.now
 
 type Connect = (options: ClientOptions, token: { token?: () => Promise<string> }) => Promise<Waypost>
@@ -46,6 +48,7 @@ export class Host {
   constructor(connect: Connect, record: (event: Event) => void) {
     this.#connect = connect
     this.#record = record
+    this.#watchLag()
     // Only the wall clock is wrong. Timers and `performance.now()` are unaffected, as when a user sets the clock.
     Date.now = () => realNow() + this.#conditions.clockOffsetMs
     globalThis.Date = new Proxy(Date, {
@@ -75,5 +78,17 @@ export class Host {
   command(name: ClientName, method: keyof Workload, args: readonly unknown[]): unknown {
     const workload = this.#clients.get(name)!
     return Reflect.apply(workload[method], workload, args)
+  }
+
+  #watchLag(): void {
+    let lastMs = performance.now()
+    const timer = setInterval(() => {
+      const ms = Math.round(performance.now() - lastMs - LAG_CHECK_MS)
+      lastMs = performance.now()
+      if (ms > LAG_CHECK_MS)
+        for (const client of this.#clients.keys()) this.#record({ type: 'lag', client, ms })
+    }, LAG_CHECK_MS)
+    // In a page, a timer is a number.
+    timer.unref?.()
   }
 }

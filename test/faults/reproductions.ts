@@ -230,7 +230,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(bob.received, numbers)
   },
 
-  /** While Ada is cut off, a send to everyone times out: both before and after Bob has left her list of peers. */
+  /** While Ada is cut off, a send to everyone fails: both before and after Bob has left her list of peers. */
   async 'offline-send'(stage) {
     const [ada] = await stage.members(2)
     ada.proxy.refuse()
@@ -238,7 +238,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const early = outcomeOf(ada.chat.send('early'))
     await until('Bob has left', () => ada.room.peers.length === 0, 60_000)
     const late = outcomeOf(ada.chat.send('late', { timeoutMs: 3_000 }))
-    for (const outcome of [await early, await late]) assert.match(outcome, /^(timeout|edge-unreachable)$/)
+    for (const outcome of [await early, await late]) assert.match(outcome, /^(timeout|peer-unreachable)$/)
   },
 
   async 'large-room-send'(stage) {

@@ -12,8 +12,7 @@ import { type Activity, ROOM_ACTIVITIES } from './workload.ts'
 const MESSAGING: readonly Activity[] = [...ROOM_ACTIVITIES, 'mail', 'topic']
 const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 
-/** Mail needs the clocks of its sender and its receiver to agree within 24 hours. */
-const CLOCK_OFFSETS_MS = [10, -10, 11 * 60, -11 * 60, 0].map((minutes) => minutes * 60_000)
+const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
 /** Two clients with only the relay, two with a direct link, and one that is in no room and so gets all its mail by mailbox. */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {

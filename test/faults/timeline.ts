@@ -59,11 +59,32 @@ export class Timeline {
     return this.endOf(client)?.atMs ?? Infinity
   }
 
+  /** True if another client used the same identity while this one ran. */
+  sharesIdentity(name: ClientName): boolean {
+    const own = this.clients.get(name)!
+    return this.all('started').some(
+      ({ client, identity, atMs }) =>
+        client !== name &&
+        identity === own.identity &&
+        atMs < this.endMsOf(name) &&
+        this.endMsOf(client) > own.atMs,
+    )
+  }
+
   /** The faults that affected this client at some time in this interval. */
   faultsOf(client: ClientName, fromMs: number, toMs: number): readonly Fault[] {
     return this.faults.filter(
       ({ clients, atMs, healedAtMs }) => clients.includes(client) && atMs <= toMs && healedAtMs >= fromMs,
     )
+  }
+
+  /** The part of this interval in which the client's event loop could run. */
+  runningMs(client: ClientName, fromMs: number, toMs: number): number {
+    const lags = this.all('lag').filter((lag) => lag.client === client)
+    const overlaps = lags.map(({ atMs, ms }) =>
+      Math.max(0, Math.min(toMs, atMs) - Math.max(fromMs, atMs - ms)),
+    )
+    return overlaps.reduce((rest, ms) => rest - ms, toMs - fromMs)
   }
 
   /** True if the two clients used different edges at some time in this interval. */
