@@ -157,11 +157,13 @@ function* foreignError(timeline: Timeline) {
 
 // ---- 5. A reconnect is not a leave
 
+/** `missed` is left out: like a peer's last messages, it may follow the `leave`. */
 function* peerEventOrder(timeline: Timeline) {
   /** The presence version of each peer that is in a client's room. */
   const present = new Map<string, number>()
   for (const sighting of timeline.all('peer')) {
     const { client, connectionId, event, version = -1 } = sighting
+    if (event === 'missed') continue
     const pair = `${client} ${connectionId}`
     const text = `${client} got ${event} for ${timeline.nameOf(connectionId)} at ${timeline.time(sighting)}`
     const isArrival = event === 'present' || event === 'join'
@@ -203,8 +205,8 @@ function* lateLeave(timeline: Timeline) {
     const faults = [end.client, leave.client].flatMap((each) =>
       timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
     )
-    // A direct link to a crashed peer needs some seconds to count as dead.
-    const allowedMs = SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 15_000 : 0)
+    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer needs some seconds to count as dead.
+    const allowedMs = 2 * SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 10_000 : 0)
     if (
       faults.every(({ kind }) => kind === 'crash') &&
       timeline.runningMs(leave.client, end.atMs, leave.atMs) > allowedMs

@@ -20,6 +20,8 @@ import type { Snapshot } from './workload.ts'
 
 export interface Scenario extends ClusterOptions {
   readonly actors: readonly ActorOptions[]
+  /** Rules of check.ts that the contract suspends in this scenario. */
+  readonly exemptions?: readonly string[]
   inject(nemesis: Nemesis): Promise<unknown>
 }
 
@@ -42,7 +44,8 @@ export async function runScenario(name: string, scenario: Scenario, seed: number
     cluster.record({ type: 'violation', rule: 'run-aborted', text: String((error as Error).stack) })
   }
   const events = readHistory(cluster.history)
-  return { violations: violations(events), counts: countsOf(events), history: cluster.history }
+  const found = violations(events).filter(({ rule }) => !scenario.exemptions?.includes(rule))
+  return { violations: found, counts: countsOf(events), history: cluster.history }
 }
 
 async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Promise<void> {
