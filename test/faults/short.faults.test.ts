@@ -1,0 +1,15 @@
+// The short form of the black-box checker. `npm run test:long -- faults` runs all scenarios.
+
+// @module-tag slow
+
+import { expect, it } from 'vitest'
+import { runScenario, summarize } from './run-scenario.ts'
+import { SHORT_SCENARIO } from './scenarios.ts'
+
+// A passing run takes a little over a minute. A failing one waits for convergence until its deadline.
+it('delivery guarantees: hold while connections break, clients freeze and crash, and the edge restarts', async () => {
+  const { violations, counts } = await runScenario('ci', SHORT_SCENARIO, 1)
+  expect(summarize(violations)).toEqual([])
+  expect(counts.deliveries).toBeGreaterThan(100)
+  expect(counts.direct).toBeGreaterThan(0)
+}, 300_000)
