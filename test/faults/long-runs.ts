@@ -20,6 +20,7 @@ interface Job {
 async function runJobs(jobs: readonly Job[], print: LongRunOptions['print']): Promise<LongRunResult> {
   // Each edge and each client process has a listener that ends it when we exit.
   setMaxListeners(20 * JOBS_AT_ONCE, process)
+  process.once('SIGINT', () => process.exit(130)).once('SIGTERM', () => process.exit(143))
   const waiting = [...jobs]
   const faults: string[] = []
   const totals: Record<string, number> = { runs: 0 }

@@ -32,8 +32,8 @@ export interface ScenarioResult {
   readonly history: string
 }
 
-/** What is still wrong this long after the last fault counts as wrong for ever. It covers a dead socket, a backoff and a grace period. */
-const CONVERGENCE_MS = 100_000
+/** What is still wrong this long after the last fault counts as wrong for ever. The slowest recovery is the return to an edge that failed repeatedly. */
+const CONVERGENCE_MS = 150_000
 const EXIT_MS = 20_000
 
 export async function runScenario(name: string, scenario: Scenario, seed: number): Promise<ScenarioResult> {

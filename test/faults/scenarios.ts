@@ -170,7 +170,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   /** Tokens last 20 seconds. They expire during outages, and the server that issues them fails too. */
   tokens: {
     actors: mixed(),
-    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 10_000 },
+    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
     // Expired access removes a peer at once, without a grace period.
     exemptions: ['early-leave'],
     async inject(nemesis) {

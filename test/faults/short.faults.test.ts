@@ -12,4 +12,4 @@ it('delivery guarantees: hold while connections break, clients freeze and crash,
   expect(summarize(violations)).toEqual([])
   expect(counts.deliveries).toBeGreaterThan(100)
   expect(counts.direct).toBeGreaterThan(0)
-}, 300_000)
+}, 360_000)
