@@ -19,7 +19,7 @@ import {
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
-import type { OutgoingMessage } from '../core/features/away-handler.ts'
+import type { MessageLink, OutgoingMessage } from '../core/features/away-handler.ts'
 import { type Alarm, nowMs, setAlarm, wallClockMs } from '../core/machine-runner.ts'
 import type { PeerId } from '../core/types.ts'
 import type { Outbox } from './outbox.ts'
@@ -36,8 +36,10 @@ interface Line {
   readonly unread: Set<string>
   /** Messages that a link is trying to deliver. */
   readonly onLink: Set<string>
+  /** The peer's tab to which that link leads. */
+  tab: string | undefined
   /** Messages that wait for their turn on the link, in order. */
-  readonly waiting: Map<string, NonNullable<OutgoingMessage['sendByLink']>>
+  readonly waiting: Map<string, MessageLink>
   stall: Alarm | undefined
 }
 
@@ -80,12 +82,12 @@ export class MessageSender {
   }
 
   /** Resolves when a link or a mailbox has the message. */
-  async send({ sendByLink, signal, ...message }: OutgoingMessage): Promise<Receipt> {
+  async send({ link, signal, ...message }: OutgoingMessage): Promise<Receipt> {
     const id = toBase64url(message.id)
     if (signal?.aborted) throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
-      if (sendByLink !== undefined) return { id, via: await sendByLink(message.ttlMs ?? MAIL_TTL_MS) }
+      if (link !== undefined) return { id, via: await link.send(message.ttlMs ?? MAIL_TTL_MS) }
       const problem = `by mail a message holds at most ${MAIL_MESSAGE_BYTES_MAX} bytes; open a stream for more`
       throw new WaypostError('too-large', problem)
     }
@@ -100,8 +102,8 @@ export class MessageSender {
         const line = this.#lineOf(message)
         this.#sending.set(id, { message, line, resolve, reject })
         line.held.add(id)
-        if (sendByLink === undefined) return this.peerLeft(message.to)
-        line.waiting.set(id, sendByLink)
+        if (link === undefined) return this.peerLeft(message.to)
+        line.waiting.set(id, link)
         this.#store(id)
         this.#advance(line)
       })
@@ -225,6 +227,7 @@ export class MessageSender {
       held: new Set(),
       unread: new Set(),
       onLink: new Set(),
+      tab: undefined,
       waiting: new Map(),
       stall: undefined,
     }
@@ -235,19 +238,23 @@ export class MessageSender {
   /** Gives waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while any message is held. */
   #advance(line: Line): void {
     if (this.#lines.get(line.key) !== line) return
-    if (line.waiting.size > 0 && [...line.unread].every((id) => line.onLink.has(id)))
-      for (const [id, sendByLink] of line.waiting) void this.#sendByLink(line, id, sendByLink)
+    const [next] = line.waiting.values()
+    // After a reload or a crash, the link to the new tab would overtake whatever is stuck on the link to the old one.
+    if (next !== undefined && line.onLink.size > 0 && next.tab() !== line.tab) return this.peerLeft(line.to)
+    if (next !== undefined && [...line.unread].every((id) => line.onLink.has(id)))
+      for (const [id, link] of line.waiting) void this.#sendByLink(line, id, link)
     if (line.held.size > 0) line.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(line))
     else cancelStall(line)
     if (line.held.size + line.unread.size + line.onLink.size === 0) this.#lines.delete(line.key)
   }
 
-  async #sendByLink(line: Line, id: string, send: NonNullable<OutgoingMessage['sendByLink']>): Promise<void> {
+  async #sendByLink(line: Line, id: string, link: MessageLink): Promise<void> {
     const { message } = this.#sending.get(id) as Sending
     line.waiting.delete(id)
     line.onLink.add(id)
     try {
-      const via = await send(message.ttlMs ?? MAIL_TTL_MS)
+      line.tab = link.tab()
+      const via = await link.send(message.ttlMs ?? MAIL_TTL_MS)
       line.onLink.delete(id)
       line.unread.delete(id)
       cancelStall(line)

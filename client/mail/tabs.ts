@@ -5,7 +5,7 @@ import type { WaypostError } from '../../protocol/core/errors.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { OutgoingMessage, ReceivedMessage } from '../core/features/away-handler.ts'
 
-export type MailedMessage = Omit<OutgoingMessage, 'sendByLink' | 'signal'>
+export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 
 export type TabMessage =
   /** A follower asks whether there is a leader, and the leader answers. */

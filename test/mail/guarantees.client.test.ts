@@ -72,6 +72,32 @@ describe('mail and links', () => {
     await expect.poll(bob.messages).toEqual(['low', 'first', 'second'])
   })
 
+  it("a message to a peer's new tab does not overtake one that waits on the link to its crashed tab", async () => {
+    const [alice, identity] = [await open(), anIdentity()]
+    const crashed = await openMailPeer(realEdge.url, identity)
+    await hasMailbox(crashed)
+    await meet(alice, crashed)
+    // The link to a crashed tab stays for the grace period, and delivers nothing.
+    const dead = Promise.withResolvers<void>()
+    const { send } = PeerLink.prototype
+    const spy = vi.spyOn(PeerLink.prototype, 'send').mockImplementation(function (
+      this: PeerLink,
+      lane,
+      ...rest
+    ) {
+      if (lane !== 'control' || this.id !== crashed.id) return send.call(this, lane, ...rest)
+      dead.resolve()
+      return new Promise(() => {})
+    })
+    const first = alice.mail.send('first', { to: crashed.id })
+    await dead.promise
+    spy.mockRestore()
+    const restarted = await openMailPeer(realEdge.url, identity)
+    await meet(alice, restarted)
+    await Promise.all([first, alice.mail.send('second', { to: restarted.id })])
+    await expect.poll(restarted.messages).toEqual(['first', 'second'])
+  })
+
   it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', {
     tags: ['slow'],
   }, async () => {

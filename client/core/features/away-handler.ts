@@ -13,8 +13,16 @@ export interface OutgoingMessage {
   /** Undefined: as long as the feature keeps messages by default. */
   readonly ttlMs: number | undefined
   readonly signal: AbortSignal | undefined
-  /** Gives the message to the link, and settles when that has delivered it or given up. Undefined if no link leads to the peer. */
-  readonly sendByLink: ((timeoutMs: number) => Promise<Via>) | undefined
+  /** Undefined if no link leads to the peer. */
+  readonly link: MessageLink | undefined
+}
+
+/** Leads to the peer's newest tab, which can change while the message waits for its turn. */
+export interface MessageLink {
+  /** Returns the connection id of that tab. */
+  tab(): string | undefined
+  /** Gives the message to the link, and settles when that has delivered it or given up. */
+  send(timeoutMs: number): Promise<Via>
 }
 
 export interface ReceivedMessage {
