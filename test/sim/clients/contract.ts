@@ -185,13 +185,14 @@ export class Contract implements Observer {
   #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
-    const calmSinceMs = call.startedAtMs - PROGRESS_MS
-    // A join that replaces the socket of the last one is like a reconnect, after which a link may need seconds to get its keys back.
-    const visits = [...from.client.visits, ...receiver.client.visits]
-    if (visits.some(({ endedAtMs }) => endedAtMs > calmSinceMs && endedAtMs <= call.settledAtMs)) return false
+    // After a reconnect, or a join that replaces the socket of the last one, the next message may wait seconds for new keys.
+    const hasRejoined = [...from.client.visits, ...receiver.client.visits].some(
+      ({ endedAtMs }) => endedAtMs <= call.settledAtMs,
+    )
     if (
-      this.#faults.troubled(pages, calmSinceMs, call.settledAtMs) ||
-      (pages[0].directCutUntilMs.get(pages[1]) ?? 0) > calmSinceMs
+      hasRejoined ||
+      this.#faults.troubled(pages, 0, call.settledAtMs) ||
+      pages[0].directCutUntilMs.has(pages[1])
     )
       return false
     return call.settledAtMs - call.startedAtMs > PROMPTLY_MS + workMs + receiver.plan.listensAfterMs
@@ -288,14 +289,9 @@ export class Contract implements Observer {
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
     const theirs = other.lastVisit(visit.name)
     if (!theirs?.isOpen) return
-    // A peer that has already dropped us says so over the direct link, and then we drop it too.
-    const { peer: us, leftAtMs } = this.#acquaintance(theirs, visit.client)
-    if (
-      us === undefined &&
-      (leftAtMs.length > 0 ||
-        this.#faults.troubled(pages, visit.startedAtMs - PROMPTLY_MS, visit.joinedAtMs + PROMPTLY_MS))
-    )
-      return
+    // A peer that has dropped us, or that joined while we were cut off, says so over the direct link. Then we drop it too.
+    const isStrangerToIt = this.#acquaintance(theirs, visit.client).peer === undefined
+    if (isStrangerToIt && this.#faults.troubled(pages, nowMs - PROMPTLY_MS)) return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
     const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
