@@ -30,6 +30,9 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>
 }
 
+/** Seeds up to this play full schedules. Of the later ones only every tenth does, so that a long run stays affordable. */
+const FULL_SEEDS = 5_000
+const FULL_EVERY = 10
 /** The time to converge after recovery: a crashed peer is noticed, its grace period ends, and calls to it time out. */
 const CONVERGE_MS = 120_000
 /** A closed client may need this long to send its last messages. */
@@ -53,6 +56,17 @@ function drawSetting(random: Random) {
     churnShare: random.pick(isLarge ? [0.1, 0.2] : [0, 0, 0.05, 0.15]),
     faultCount: random.pick([0, 1, 1, 1, 2, 2, 2, 3, 3, 5]),
     lingers: random.chance(0.1),
+  }
+}
+
+/** A light schedule takes half as long. It has the same kinds of actions and faults, but at most three members and two faults. */
+function drawLightSetting(random: Random): ReturnType<typeof drawSetting> {
+  return {
+    ...drawSetting(random),
+    size: random.pick([2, 2, 2, 2, 3]),
+    directShare: random.pick([0, 0, 0, 1]),
+    faultCount: random.pick([1, 1, 2]),
+    lingers: false,
   }
 }
 
@@ -101,7 +115,8 @@ export class Schedule implements Stage {
       ((who, what) => print(`${(world.passedMs / 1_000).toFixed(3).padStart(8)}  ${who.padEnd(5)} ${what}`))
     this.#product = product
     this.#random = world.random('schedule')
-    this.#setting = drawSetting(this.#random)
+    const isLight = seed > FULL_SEEDS && seed % FULL_EVERY !== 0
+    this.#setting = isLight ? drawLightSetting(this.#random) : drawSetting(this.#random)
     resetPeerConnections()
     this.#edge = new Edge(this, product)
     this.#faults = new Faults(this, this.#edge, this.#pages)
