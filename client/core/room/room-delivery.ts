@@ -16,6 +16,7 @@ import {
   type StreamStatus,
 } from '../../../protocol/core/room-delivery/messages.ts'
 import {
+  type FirstNumbers,
   type LinkMessage,
   type LinkOutcome,
   type OutboxEffect,
@@ -61,6 +62,7 @@ interface PendingSend {
 
 interface RoomNumbers {
   readonly counts: readonly number[]
+  readonly uninformed?: FirstNumbers
   readonly inbox: RoomInbox<ReceivedMessage>
 }
 
@@ -93,7 +95,7 @@ export class RoomDelivery {
   readonly #connection: RoomConnection
   readonly #client: DeliveryClient
   readonly #listener: DeliveryListener
-  readonly #numbers: RoomNumbers
+  readonly #numbers: () => RoomNumbers
   readonly #outbox: MachineRunner<OutboxInput, OutboxEffect>
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
   readonly #members = new Map<string, Tab>()
@@ -110,9 +112,9 @@ export class RoomDelivery {
     this.#connection = connection
     this.#client = client
     this.#listener = listener
-    const { counts, inbox } = client.formerRooms.take(connection.name)
-    const outbox = new RoomOutbox(counts, Math.random)
-    this.#numbers = { counts: outbox.counts, inbox }
+    const { counts, uninformed, inbox } = client.formerRooms.take(connection.name)
+    const outbox = new RoomOutbox(counts, Math.random, uninformed)
+    this.#numbers = () => ({ counts: outbox.counts, uninformed: outbox.uninformed, inbox })
     this.#outbox = new MachineRunner(outbox, (effect) => this.#performOutbox(effect))
     this.#inbox = new MachineRunner(inbox, (effect) => this.#performInbox(effect))
   }
@@ -403,7 +405,7 @@ export class RoomDelivery {
     this.#isReceiving = false
     this.#inbox.give({ kind: 'close' })
     this.#inbox.stop()
-    this.#client.formerRooms.keep(this.#connection.name, this.#numbers)
+    this.#client.formerRooms.keep(this.#connection.name, this.#numbers())
   }
 
   /** The room's socket is closed for good. */

@@ -31,6 +31,9 @@ const KEPT_BYTES_MAX = 4 * MIB
 /** Former members that are remembered, so that they can be told what they missed if they return. */
 export const FORMER_MEMBERS_MAX = 1_000
 
+/** By member: for each stream, the first number that is meant for it. */
+export type FirstNumbers = ReadonlyMap<string, readonly number[]>
+
 interface Send {
   /** Identifies the call. Tokens count up from 1, and fit into 32 bits. */
   readonly token: number
@@ -137,9 +140,31 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #effects: OutboxEffect[] = []
 
   /** If we were in this room before, `counts` must continue from there, because members remember our numbers. */
-  constructor(counts: readonly number[], random: Random) {
+  constructor(counts: readonly number[], random: Random, uninformed: FirstNumbers = new Map()) {
     this.counts = [...counts]
     this.#random = random
+    for (const [id, firsts] of uninformed) {
+      const member = this.#newMember(id)
+      for (const [index, stream] of member.streams.entries()) stream.first = firsts[index] ?? stream.first
+      this.#former.set(id, member)
+    }
+  }
+
+  /**
+   * The members that may not know yet where their messages begin. The outbox of our next join must tell them, because a member that was cut
+   * off may never notice that we left.
+   */
+  get uninformed(): FirstNumbers {
+    const members = [...this.#former.values(), ...this.#members.values()].filter(
+      ({ id, hasLeft, needsStatus, statusesInFlight, isIntroduced, streams }) =>
+        (this.#members.has(id) || !hasLeft) &&
+        (needsStatus ||
+          statusesInFlight > 0 ||
+          (!isIntroduced && streams.some(({ first }, index) => first <= this.#countOf(index)))),
+    )
+    return new Map(
+      members.slice(-FORMER_MEMBERS_MAX).map(({ id, streams }) => [id, streams.map(({ first }) => first)]),
+    )
   }
 
   get wakeAtMs(): number | undefined {
