@@ -230,7 +230,10 @@ export class ActiveRoom {
         this.#view?.delivery.receiveFrame(connectionId, payload.slice())
       },
       dropped,
-      ended: (reason, cause, edge) => this.#ended(reason, roomErrorOf(reason, this.name, cause, edge)),
+      ended: (end, cause, edge) => {
+        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end // Our own later join took the socket.
+        this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
+      },
     }
   }
 

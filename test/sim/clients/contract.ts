@@ -84,6 +84,7 @@ export class Contract implements Observer {
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
     if (waitedMs > timeoutMs + SLACK_MS)
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
+    if (error?.code === 'not-allowed') broken('wrong cause', `rejected on an open edge with ${error.message}`)
     if (error !== undefined && error.name !== 'WaypostError')
       broken('foreign error', `rejected with ${error.stack}`)
     if (
