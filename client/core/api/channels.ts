@@ -73,6 +73,8 @@ export class Channels<From extends Contact> {
   /** Begins at random, so that a late reply to an earlier page answers nothing. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
+  /** The channels that the application has not opened, each with the peer that pays for it. */
+  readonly #namedBy = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
   /** Messages whose listeners are still working. They occupy the window of their link. */
   readonly #busy = new Set<Handling>()
@@ -94,6 +96,9 @@ export class Channels<From extends Contact> {
       throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
     if (isReservedChannel(name))
       throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
+    const namedBy = this.#namedBy.get(name)
+    if (namedBy !== undefined) this.#hold(namedBy, -CHANNEL_BYTES)
+    this.#namedBy.delete(name)
     const channel = this.#channel(name)
     channel.schema = options.schema ?? channel.schema
     return channel.api as RoomChannel<Message, Reply, From>
@@ -112,7 +117,7 @@ export class Channels<From extends Contact> {
       return this.#reject(message, 'invalid')
     if (this.#channels.has(channel)) return this.#channel(channel).receive(message)
     if (isReservedChannel(channel)) return this.#reject(message, 'invalid')
-    if (!this.#hold(message.from, CHANNEL_BYTES)) return this.#reject(message, 'overloaded')
+    if (!this.#admitName(channel, message.from)) return this.#reject(message, 'overloaded')
     this.#channel(channel).receive(message)
   }
 
@@ -122,7 +127,7 @@ export class Channels<From extends Contact> {
   }
 
   receiveStream(incoming: IncomingStream, from: From): void {
-    if (!this.#channels.has(incoming.channel) && !this.#hold(from, CHANNEL_BYTES))
+    if (!this.#channels.has(incoming.channel) && !this.#admitName(incoming.channel, from))
       incoming.stream.refuse('too-many-waiting')
     else this.#channel(incoming.channel).receiveStream(incoming, from)
   }
@@ -167,6 +172,12 @@ export class Channels<From extends Contact> {
     })
     this.#channels.set(name, channel)
     return channel
+  }
+
+  #admitName(name: string, from: From): boolean {
+    const hasRoom = this.#hold(from, CHANNEL_BYTES)
+    if (hasRoom) this.#namedBy.set(name, from)
+    return hasRoom
   }
 
   /** Returns false if too much waits already. A negative number makes room. */
@@ -250,6 +261,8 @@ class NamedChannel<From> {
   readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
   /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
   readonly #waiting = new Set<WaitingMessage<From>>()
+  /** Those that have passed the schema, and still occupy the window of their link. */
+  readonly #inWindow = new Set<WaitingMessage<From>>()
   #isDelivering = false
 
   constructor(port: ChannelPort<From>) {
@@ -280,7 +293,7 @@ class NamedChannel<From> {
       if (waiting.schema !== schema) return
       waiting.checked = checked
       if (checked.issues !== undefined) this.#reject(waiting, 'invalid')
-      else if (!this.listeners.has('message') && waiting.cost === undefined) this.#keep(waiting)
+      else if (waiting.cost === undefined) this.#inWindow.add(waiting)
       this.#deliverMessages()
     }
     waiting.schema = schema
@@ -293,6 +306,7 @@ class NamedChannel<From> {
   /** Keeps the message for the first listener. */
   #keep(waiting: WaitingMessage<From>): void {
     const { from, via, size, handling } = waiting.message
+    this.#inWindow.delete(waiting)
     // Mail has limits of its own, and its mailbox keeps it until a listener has handled it.
     if (via === 'mailbox') return
     const cost = size + WAITING_OVERHEAD_BYTES
@@ -308,6 +322,7 @@ class NamedChannel<From> {
 
   #remove(waiting: WaitingMessage<From>): void {
     this.#waiting.delete(waiting)
+    this.#inWindow.delete(waiting)
     if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
   }
 
@@ -350,6 +365,7 @@ class NamedChannel<From> {
       this.#remove(waiting)
       this.#deliver(waiting.message, waiting.checked.value)
     }
+    if (!this.listeners.has('message')) for (const waiting of this.#inWindow) this.#keep(waiting)
     this.#isDelivering = false
   }
 

@@ -63,7 +63,7 @@ export class HandshakeTasks {
   }
 
   begin(effect: Begin, path: Path): void {
-    const task = this.#begin(effect, path).catch(() => undefined)
+    const task = this.#begin(effect, path).catch(() => undefined) // The machine hears of it below, and tries again later.
     this.#tasks.set(effect.task, task)
     void task.then((begun) => begun ?? this.#tell(effect.task, { kind: 'impossible' }))
   }

@@ -264,6 +264,7 @@ export class SecureLink {
     const { attached, path } = state
     if (attached?.session !== session) return
     const channel = channelOf(path, attached.number, 'control')
+    // Sealing fails only if the session has ended, and then the record has no more use.
     const record = await session.layer.seal(channel, type, body, this.#time.nowMs()).catch(() => undefined)
     if (record !== undefined && state.attached === attached) path.send('control', record)
   }

@@ -74,6 +74,11 @@ export class Broadcasts {
     return this.#perform(this.#session.heardService(from, bytes, nowMs()))
   }
 
+  /** Resolves when the frames that have arrived so far are delivered or dropped, or are waiting for a key. */
+  drain(): Promise<void> {
+    return this.#perform(this.#session.wake(nowMs()))
+  }
+
   close(): void {
     this.#isClosed = true
     this.#alarm?.cancel()

@@ -102,7 +102,7 @@ export class RoomConnection {
 
   /** Joins the room. Members of a small room get the hello with the join, and answer it at once. */
   async start(hello?: Promise<Hello>): Promise<void> {
-    this.#hello = await hello?.catch(() => undefined)
+    this.#hello = await hello?.catch(() => undefined) // It only saves a round trip. Without it, each link makes its own.
     this.give({ kind: 'start' })
   }
 

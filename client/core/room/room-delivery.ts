@@ -330,7 +330,10 @@ export class RoomDelivery {
         }),
       ],
     )
-    this.#inbox.give({ kind: 'status', member, status: [kind, alias, decoded] })
+    const give = () => this.#inbox.give({ kind: 'status', member, status: [kind, alias, decoded] })
+    if (kind === 'status' || this.#broadcasts === undefined) return give()
+    // An answer declares lost whatever we lack, so it must not overtake frames that are still being decrypted.
+    void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(give)
   }
 
   receiveFrame(member: string, payload: Uint8Array): void {

@@ -32,6 +32,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
   #hasJoined = false
+  /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
+  #awayUntilMs = Number.NEGATIVE_INFINITY
   #sweptWindow = 0
   #unreported = 0
   #effects: RoomClientEffect[] = []
@@ -130,6 +132,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #interrupted(nowMs: number): void {
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
+    if (this.#hasJoined) this.#awayUntilMs = Number.POSITIVE_INFINITY
     this.outgoing.socketGone()
   }
 
@@ -184,11 +187,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'welcome':
         return this.#welcome(frame)
       case 'roster':
-        for (const member of frame.members) this.#memberSeen(member)
+        for (const member of frame.members) this.#memberSeen(member, nowMs)
         if (frame.last) this.#entered(nowMs)
         return
       case 'joined':
-        return this.#memberSeen(frame.member, frame.hello)
+        return this.#memberSeen(frame.member, nowMs, frame.hello)
       case 'left':
         return this.#changed(this.#left(frame, nowMs))
       case 'metadata':
@@ -243,6 +246,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (this.state !== 'connecting' || this.#lastWelcome === undefined) return
     this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
     this.roster.rosterComplete(nowMs)
+    if (this.#hasJoined) this.#awayUntilMs = nowMs + RECONNECT_GRACE_MS
     this.#sweptWindow = windowOf(nowMs)
     this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
     this.#hasJoined = true
@@ -252,11 +256,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /** Ignores our own entry. */
-  #memberSeen(member: RosterMember, hello?: Uint8Array): void {
+  #memberSeen(member: RosterMember, nowMs: number, hello?: Uint8Array): void {
     if (equalBytes(member.session, this.#config.session)) return
     for (const change of this.roster.see(member)) {
-      if (change.kind === 'arrived')
-        change.member.cameWhileAway = this.#hasJoined && this.state === 'connecting'
+      if (change.kind === 'arrived') change.member.cameWhileAway = nowMs < this.#awayUntilMs
       this.#emit(change.kind === 'arrived' && hello?.length ? { ...change, hello } : change)
     }
   }

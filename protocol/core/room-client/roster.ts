@@ -37,7 +37,7 @@ export interface KnownMember {
   graceUntilMs: number
   /** True while our direct link to the member is alive. */
   isLinked: boolean
-  /** True if the member joined while we were cut off. */
+  /** True if the member may have joined while we were cut off. */
   cameWhileAway?: boolean
 }
 

@@ -79,6 +79,8 @@ interface Sender<Message> {
   isInDoubt: boolean
   /** True if we or the sender reconnected before its first status came. */
   isUnasked: boolean
+  /** True if it departed while we were cut off from it. */
+  wasLostInOutage?: boolean
 }
 
 interface Repair {
@@ -125,12 +127,13 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#watch(sender, nowMs, 0)
       }
       case 'cameWhileAway':
-      case 'frameLost': {
-        const sender = this.#senderOf(input.member)
-        if (input.kind === 'cameWhileAway') for (const stream of sender.streams) expectFromStart(stream)
-        sender.isInDoubt = true
-        return this.#watch(sender, nowMs)
-      }
+        // A member that we lost in this outage remembers us, and sends a status by itself.
+        // Asking those too would link everyone with everyone after an outage.
+        if (this.#former.get(input.member)?.wasLostInOutage) return
+        for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
+        return this.#doubt(input.member, nowMs)
+      case 'frameLost':
+        return this.#doubt(input.member, nowMs)
       case 'interrupted':
         for (const member of input.members) this.#senderOf(member).isInDoubt = true
         return
@@ -144,6 +147,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'wake':
         return this.#wake(nowMs)
     }
+  }
+
+  #doubt(member: string, nowMs: number): void {
+    const sender = this.#senderOf(member)
+    sender.isInDoubt = true
+    this.#watch(sender, nowMs)
   }
 
   #senderOf(id: string): Sender<Message> {
@@ -162,10 +171,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #remove(sender: Sender<Message>, skips: Stream<Message>['skips'] | undefined): void {
+    sender.wasLostInOutage = sender.isInDoubt && skips === undefined
     if (this.#giveUp(sender) && skips === undefined) this.#effects.push({ kind: 'missed', member: sender.id })
     for (const stream of sender.streams) stream.skips = skips ?? stream.skips
     this.#senders.delete(sender.id)
-    if (skips !== 'backlog' && sender.streams.every(({ next }) => next === 0)) return
+    if (skips !== 'backlog' && !sender.wasLostInOutage && sender.streams.every(({ next }) => next === 0))
+      return
     this.#former.set(sender.id, sender)
     const [oldest = ''] = this.#former.keys()
     if (this.#former.size > FORMER_MEMBERS_MAX) this.#former.delete(oldest)

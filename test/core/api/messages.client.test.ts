@@ -4,6 +4,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
@@ -191,6 +192,22 @@ describe('messages that wait for a listener', () => {
     await expect.poll(() => heard).toEqual([1, 2, 3])
   })
 
+  it('do not block other channels after their listener has removed itself', async () => {
+    const { ada, bob } = await pair()
+    const gate = Promise.withResolvers<void>()
+    const validate = (value: unknown) =>
+      value === 'first' ? gate.promise.then(() => ({ value })) : { value }
+    const remove = bob
+      .channel('once', { schema: { '~standard': { validate } } })
+      .on('message', () => remove())
+    const sending = ['first', new Uint8Array(1e6), new Uint8Array(1e6)].map((value) =>
+      ada.channel('once').send(value),
+    )
+    await setTimeout(200) // So that the later ones usually pass the schema before the first.
+    gate.resolve()
+    await Promise.all([...sending, ada.channel('other').send(new Uint8Array(1e6))])
+  })
+
   it('are rejected beyond the share of their sender, which leaves room for other senders', async () => {
     const { rooms, clients } = await openRoom(edge.url, [{}, {}, {}])
     const to = clients[0]!.id
@@ -199,6 +216,8 @@ describe('messages that wait for a listener', () => {
     )
     expect(new Set(await Promise.all(flood))).toEqual(new Set(['none', 'declined']))
     expect(await codeOf(rooms[2]!.channel('honest').send(0, { to }))).toBe('none')
+    for (const name of [0, 1]) rooms[0]!.channel(`${name}`)
+    expect(await codeOf(rooms[1]!.channel('further').send(0, { to }))).toBe('none')
   })
 })
 

@@ -286,6 +286,20 @@ describe('roster', () => {
     expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
   })
 
+  it('roster: marks newcomers that may have joined while we were cut off', () => {
+    const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes(member(1), member(2))
+    scene
+      .says(joins(member(3)))
+      .after(RECONNECT_GRACE_MS)
+      .says(joins(member(4)))
+    expect([...scene.machine.roster.members()].map(({ cameWhileAway }) => cameWhileAway)).toEqual([
+      false,
+      true,
+      true,
+      false,
+    ])
+  })
+
   it('roster: has two entries for two tabs of a peer', () => {
     const scene = joined(1)
     scene.says(joins(member(1, 2)))
