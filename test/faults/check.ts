@@ -184,6 +184,8 @@ function* earlyLeave(timeline: Timeline) {
     if (timeline.endMsOf(peer) <= leave.atMs + SLACK_MS) continue
     const text = `${leave.client} saw ${peer} leave at ${timeline.time(leave)}`
     const graceStartMs = leave.atMs - RECONNECT_GRACE_MS + 1_000
+    // Peers at different edges cannot reach each other.
+    if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS)) continue
     const faults = [peer, leave.client].flatMap((each) =>
       timeline.faultsOf(each, graceStartMs - RECOVERY_MS, graceStartMs),
     )

@@ -61,6 +61,9 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) return
 
   await cluster.commandAll('probe')
+  // One proposal needs all members. Several would queue up, and could time out on a busy machine.
+  const [firstActor, firstClient] = cluster.clients[0]!
+  await within(CONVERGENCE_MS, firstActor.command(firstClient, 'perform', 'vote'))
   if (!(await converge(cluster))) return
   await Promise.all(cluster.clients.map(([actor, client]) => actor.command(client, 'recordContent', 'end')))
   await closeAll(cluster)

@@ -174,16 +174,18 @@ export class Workload {
     clearTimeout(this.#timer)
   }
 
-  /** Does each activity once, and writes to each member. It runs after the faults, when all of it must work. */
+  /** Does each activity except voting once, and writes to each member. It runs after the faults, when all of it must work. */
   async probe(): Promise<void> {
     const { name, activities } = this.#options
     const joinSideRoom = async (): Promise<undefined> => {
       this.#sideRoom = await this.#waypost.join<Presence>('side', { presence: { name } })
     }
     await Promise.all([
-      ...activities.map((activity) =>
-        activity === 'churn' ? this.#call('churn', {}, joinSideRoom) : this.perform(activity),
-      ),
+      ...activities
+        .filter((activity) => activity !== 'vote')
+        .map((activity) =>
+          activity === 'churn' ? this.#call('churn', {}, joinSideRoom) : this.perform(activity),
+        ),
       ...this.#members().map((peer) => this.#toPeer('unicast', peer)),
     ])
   }
