@@ -156,7 +156,7 @@ export class Directory {
   }
 }
 
-/** Requests a route below /v1/private. With a body it is a POST. */
+/** Requests a route below /v1/private. With a body it is a POST. All of them are background work, which `openPrivateRoutes` resumes. */
 export async function requestEdge<Answer>(
   host: FeatureHost,
   path: string,
@@ -166,6 +166,7 @@ export async function requestEdge<Answer>(
   const sent = body instanceof Uint8Array ? (body as Uint8Array<ArrayBuffer>) : JSON.stringify(body)
   const response = await host.fetch(`v1/private/${path}`, {
     signal,
+    isBackground: true,
     ...(body && { method: 'POST', body: sent }),
   })
   const answer = await response.json()

@@ -1,10 +1,13 @@
 // The DHT at an edge that requires tokens.
 
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { Tokens } from '../../client/core/edge/tokens.ts'
 import { openDht } from '../../client/dht/index.ts'
+import { Republisher } from '../../client/dht/republisher.ts'
+import { createToken } from '../../client/token.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, withAccess } from '../support/tokens.ts'
+import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
 it('closed edge: serves the DHT only to users with the right', async () => {
   const edge = await LocalEdge.start({ vars: CLOSED })
@@ -17,4 +20,33 @@ it('closed edge: serves the DHT only to users with the right', async () => {
   expect(await codeOf(outsider.get(cid))).toBe('not-allowed')
   expect(await codeOf(outsider.put(Uint8Array.of(4)))).toBe('not-allowed')
   expect(await (await fetch(`${edge.url}/v1/bootstrap?peers=1`)).json()).not.toHaveProperty('peers')
+})
+
+it('closed edge: renewals stop asking for tokens that it rejects, until a call of the application succeeds', {
+  tags: ['slow'],
+}, async () => {
+  const edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+  onTestFinished(() => edge.stop())
+  const scheduled = vi.spyOn(Republisher.prototype, 'set')
+  const fresh = vi.spyOn(Tokens.prototype, 'fresh')
+  onTestFinished(() => void vi.restoreAllMocks())
+  let secret = TOKEN_SECRET
+  const token = vi.fn(() => createToken(secret, {}))
+  const dht = await openDht(await openClient(edge.url, { token }))
+  const use = async (region: string) => {
+    await dht.announce({ region })
+    await dht.put(new Uint8Array(70_000))
+  }
+  await use('EU')
+  const renewals = [...new Map(scheduled.mock.calls.map(([name, , renew]) => [name, renew])).values()]
+  const renew = () => Promise.all(renewals.map((each) => codeOf(each())))
+  secret = 'x'.repeat(32)
+  await (fresh.mock.contexts[0] as Tokens).fresh() // As when the last valid token has expired.
+  expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
+  token.mockClear()
+  expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
+  expect(token).not.toHaveBeenCalled()
+  secret = TOKEN_SECRET
+  await use('NA')
+  for (const each of renewals) await each()
 })

@@ -1,6 +1,8 @@
 // Private routes on a closed edge, with real encryption.
 
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { requestEdge } from '../../client/private/directory.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
 import { createToken } from '../../client/token.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -21,4 +23,25 @@ it('closed edge: lists hops and opens mailboxes only for users with a token', {
   await expect.poll(entry.status, { timeout: 90_000 }).toMatchObject({ hops: 2, users: 1 })
   expect((await fetch(`${edge.url}/v1/private/hops`)).status).toBe(401)
   expect(await codeOf(openClient(edge.url).then(openPrivateRoutes))).toBe('not-allowed')
+})
+
+it('closed edge: periodic requests stop asking for tokens that it rejects, until the routes are opened again', {
+  tags: ['slow'],
+}, async () => {
+  const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, PRIVATE_TICK_MS: 300 } })
+  onTestFinished(() => edge.stop())
+  let secret = 'x'.repeat(32)
+  const token = vi.fn(() => createToken(secret, {}))
+  const waypost = await openClient(edge.url, { token })
+  const host = hostOf(waypost, 'private')
+  const poll = async (round: number) => [
+    await codeOf(requestEdge(host, `hops?since=${round}`, host.signal)),
+    await codeOf(requestEdge(host, 'mailbox', host.signal, {})),
+  ]
+  expect(await poll(1)).toEqual(['not-allowed', 'not-allowed'])
+  token.mockClear()
+  expect(await poll(2)).toEqual(['not-allowed', 'not-allowed'])
+  expect(token).not.toHaveBeenCalled()
+  secret = TOKEN_SECRET
+  await (await openPrivateRoutes(waypost, { hop: false })).close()
 })
