@@ -19,6 +19,7 @@ export interface PublisherPorts {
   readonly closed: AbortSignal
   edgeTime(): Promise<number>
   compressFromBytes(): number
+  isUnrelayed(previousId: string | undefined): boolean
   give(input: GossipInput): void
 }
 
@@ -55,7 +56,7 @@ export class Publisher {
 
   async #publish(plain: Uint8Array, options: SendOptions, previousId?: string): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { codec, edgeTime, compressFromBytes, give } = this.#ports
+    const { codec, edgeTime, compressFromBytes, isUnrelayed, give } = this.#ports
     const answer = Promise.withResolvers<void>()
     let id: string | undefined
     const abort = () => answer.reject(new WaypostError('aborted', 'send: aborted', { cause: signal?.reason }))
@@ -65,14 +66,9 @@ export class Publisher {
     if (signal?.aborted) abort()
     const publish = async () => {
       const timeMs = await edgeTime()
-      const flags = { priority, isReliable: reliable }
-      const signed = await codec.sign(
-        plain,
-        flags,
-        compressFromBytes(),
-        timeMs,
-        previousId ?? this.#chain.at(-1),
-      )
+      const predecessor = previousId ?? this.#chain.at(-1)
+      const flags = { priority, isReliable: reliable, followsUnrelayed: isUnrelayed(predecessor) }
+      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, predecessor)
       if (!this.#pending.has(answer)) return
       this.#charge(costOf(signed.message))
       id = signed.message.id

@@ -80,6 +80,7 @@ export class Subscription implements SharedTopic {
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () => this.#neighbours.compressFromBytes,
+      isUnrelayed: (previousId) => this.#gossip.isUnrelayed(previousId),
       give: (input) => this.#runner.give(input),
     })
     this.relay.give({ kind: 'start' })

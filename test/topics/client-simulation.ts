@@ -17,14 +17,11 @@ const SHARE = 0.2
 const OPEN_TIMEOUT_MS = 20_000
 /** A send may fail only if the network was troubled in this period before. */
 const PROGRESS_MS = 10_000
-/** With an allowance for the error in the publisher's estimate of the edge's time. */
-const FIRST_SECOND_MS = 1_200
 
 interface Subscriber {
   readonly client: Client
   /** Undefined while it opens. */
   topic: Topic<number> | undefined
-  openedAtMs: number
   missedAtMs: number
   readonly received: Set<number>
 }
@@ -55,13 +52,7 @@ class TopicWorkload implements FeatureWorkload {
   }
 
   connected(client: Client): void {
-    const subscriber: Subscriber = {
-      client,
-      topic: undefined,
-      openedAtMs: NEVER,
-      missedAtMs: 0,
-      received: new Set(),
-    }
+    const subscriber: Subscriber = { client, topic: undefined, missedAtMs: 0, received: new Set() }
     const options = { timeoutMs: OPEN_TIMEOUT_MS, ...(this.#password && { password: this.#password }) }
     this.#subscribers.set(client, subscriber)
     client.call(
@@ -104,15 +95,8 @@ class TopicWorkload implements FeatureWorkload {
       )
         return ['needless failure in a topic', `${call.what} of ${page.name} rejected with ${error.message}`]
       if (error !== undefined || settledAtMs === NEVER) continue
-      // A subscriber cannot tell whether a gap in its first second lies before its subscription. Only a cut-off publisher leaves such a gap.
-      const owedFromMs =
-        startedAtMs - (this.#faults.troubled([page], startedAtMs, settledAtMs) ? FIRST_SECOND_MS : 0)
       const loser = audience.find(
-        (each) =>
-          this.#isSubscribed(each) &&
-          each.openedAtMs <= owedFromMs &&
-          !each.received.has(number) &&
-          each.missedAtMs < startedAtMs,
+        (each) => this.#isSubscribed(each) && !each.received.has(number) && each.missedAtMs < startedAtMs,
       )
       if (loser !== undefined)
         return [
@@ -131,7 +115,6 @@ class TopicWorkload implements FeatureWorkload {
     const { client, received } = subscriber
     const { name } = client.page
     subscriber.topic = topic
-    subscriber.openedAtMs = client.nowMs
     topic.on('message', (number, { from, via }) => {
       client.log(`receives t${number} via ${via}`)
       this.#stage.count('deliveries in topics')

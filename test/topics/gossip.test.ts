@@ -223,6 +223,20 @@ it.each([
   expect(of('missed')).toHaveLength(reports)
 })
 
+it.each([
+  ['is reported if the relay never confirmed it', 300, true, 20_000, 1],
+  ['is reported if its publisher dated it a little early', -200, true, 20_000, 1],
+  ['is not reported if the relay confirmed it', 300, false, 20_000, 0],
+  ['is not reported if both were on their way to the relay when we subscribed', -20, true, 50, 0],
+  ['is not reported if it took only the links before we subscribed', -1_400, true, 20_000, 0],
+])('predecessor from the time of the subscription: %s', (_, datedMs, followsUnrelayed, afterMs, reports) => {
+  const { speaker, hear, wait, next, of } = subscriber()
+  wait(afterMs)
+  hear(RELAY, next({ previousId: toyMessage(speaker, BEGAN_AT_MS + datedMs).id, followsUnrelayed }))
+  wait(REPAIR_MS)
+  expect(of('missed')).toHaveLength(reports)
+})
+
 it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
   const { speaker, hear, wait, next, of } = subscriber()
   wait(2_000)

@@ -16,6 +16,11 @@ import { type Emit, NEVER, RELAY } from './types.ts'
 
 /** An honest publisher's messages are dated at most this far ahead. One from just before we subscribed is not a gap. */
 const DATED_AHEAD_MS = 1_000
+/**
+ * A message is dated early by the time that its publisher's welcome took. This allowance causes no false alarm in a calm topic, where a
+ * publisher that hears of a newcomer gives the relay what took only the links in the last `relayTimeoutMs`.
+ */
+const DATED_BEHIND_MS = 500
 
 export class Continuity {
   readonly #emit: Emit
@@ -101,9 +106,15 @@ export class Continuity {
     if (this.isLive) this.#pingedAtMs = edgeMs
   }
 
-  /** A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. */
-  skipped(id: string, edgeMs: number, nowMs: number): void {
-    if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
+  /**
+   * A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. Near the start of the subscription, the
+   * date cannot tell whether we are owed it. If the relay had it, we were not, because the relay would have brought it. So it counts only
+   * if it was still unconfirmed at the edge time `unrelayedAtMs`, too late for a confirmation that was merely on its way.
+   */
+  skipped(id: string, edgeMs: number, unrelayedAtMs: number, nowMs: number): void {
+    const certainFromMs = this.#owedSinceMs + DATED_AHEAD_MS
+    const owedFromMs = unrelayedAtMs > certainFromMs ? this.#owedSinceMs - DATED_BEHIND_MS : certainFromMs
+    if (edgeMs > owedFromMs) this.expect(id, nowMs)
   }
 
   /** Reports a loss unless the message is found in time. */

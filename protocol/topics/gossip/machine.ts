@@ -118,6 +118,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return this.#store.has(id)
   }
 
+  /** Returns the flag `followsUnrelayed` for a new message of ours with this predecessor. */
+  isUnrelayed(previousId: string | undefined): boolean {
+    return previousId !== undefined && previousId !== this.#outbox.relayedId
+  }
+
   receive(input: GossipInput, nowMs: number): readonly GossipEffect[] {
     this.#handle(input, nowMs)
     this.#wake(nowMs)
@@ -361,8 +366,16 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.found(id)
     this.#continuity.found(id)
     const previousId = previousIdOf(message)
-    if (previousId !== undefined && !this.#store.has(previousId))
-      this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
+    if (previousId !== undefined && !this.#store.has(previousId)) {
+      // Neighbours also bring messages from before the subscription, so the time at which their copy arrives proves nothing.
+      const unrelayedAtMs = from === RELAY ? edgeMs : timeMs
+      this.#continuity.skipped(
+        previousId,
+        timeOf(previousId, edgeMs),
+        message.followsUnrelayed ? unrelayedAtMs : -NEVER,
+        nowMs,
+      )
+    }
     const isFromPublisher = this.#acknowledge(from, speaker, message)
     if (isFromPublisher && message.isReliable)
       this.#witness.add({ from, speaker, message, isUnrelayed }, nowMs)

@@ -44,6 +44,8 @@ export class Outbox {
   readonly #entries = new Map<string, Entry>()
   /** True while the relay is connected. */
   isConnected = false
+  /** The newest of our messages that the relay took. */
+  relayedId: string | undefined
   /** The other subscribers of a small topic. Empty for a larger one. */
   #tabs: readonly string[] = []
   /** The subscribers besides us, as the relay last counted them. */
@@ -133,6 +135,7 @@ export class Outbox {
     if (entry === undefined || entry.state === 'taken') return
     entry.state = 'taken'
     this.#accepted = entry.message.session
+    if (entry.number > this.#relayed) this.relayedId = id
     this.#relayed = Math.max(this.#relayed, entry.number)
     this.#settle(entry)
     this.#ports.share(entry.message)
