@@ -197,7 +197,7 @@ describe('messages that wait for a listener', () => {
     const gate = Promise.withResolvers<void>()
     const validate = (value: unknown) =>
       value === 'first' ? gate.promise.then(() => ({ value })) : { value }
-    const remove = bob
+    const remove: () => void = bob
       .channel('once', { schema: { '~standard': { validate } } })
       .on('message', () => remove())
     const sending = ['first', new Uint8Array(1e6), new Uint8Array(1e6)].map((value) =>
