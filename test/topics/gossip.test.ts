@@ -51,7 +51,7 @@ function subscriber(verdict: Verdict = 'valid') {
   }
   effects.length = 0
   return {
-    ...{ speaker, clock, give, hear, wait },
+    ...{ machine, speaker, clock, give, hear, wait },
     /** Replaces the socket. The edge's clock shows `edgeMs`, and the relay replays these frames. */
     reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
       give({ kind: 'relayLost' })
@@ -235,6 +235,18 @@ it.each([
   hear(RELAY, next({ previousId: toyMessage(speaker, BEGAN_AT_MS + datedMs).id, followsUnrelayed }))
   wait(REPAIR_MS)
   expect(of('missed')).toHaveLength(reports)
+})
+
+it('own message: counts as unrelayed until the relay confirms it, whatever the neighbours say', () => {
+  const { machine, speaker, give, hear, wait, next, of } = subscriber()
+  const { message } = next()
+  give({ kind: 'publish', speaker, message })
+  wait(GOSSIP_DEFAULTS.relayTimeoutMs)
+  for (const neighbour of ['a', 'b', 'c']) hear(neighbour, { kind: 'have', ids: [message.id] })
+  expect([of('sent').length, machine.isUnrelayed(message.id)]).toEqual([1, true])
+  hear(RELAY, { kind: 'have', ids: [message.id] })
+  give({ kind: 'publish', speaker, message: next({ isReliable: false }).message })
+  expect(machine.isUnrelayed(message.id)).toBe(false)
 })
 
 it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
