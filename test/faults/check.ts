@@ -49,8 +49,9 @@ function* corruptMessage(timeline: Timeline) {
     const { client, key, kind, isIntact } = delivery
     const call = timeline.calls.get(key)
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
-    if (!isIntact || call?.kind !== kind) yield `${client} received a damaged ${kind} ${key}`
-    else if (call.to !== undefined && call.to !== recipient)
+    // The record of the call can be lost with a page that crashed.
+    if (!isIntact || (call?.kind ?? kind) !== kind) yield `${client} received a damaged ${kind} ${key}`
+    else if (call?.to !== undefined && call.to !== recipient)
       yield `${client} received ${timeline.describe(call)}`
   }
   for (const call of timeline.successes('request'))

@@ -1,5 +1,6 @@
 // The history of a run: what each client asked and saw, and which faults happened when. All processes append to one file, one JSON
-// line per event, and write it synchronously, so that a killed process loses none of its events.
+// line per event, and write it synchronously, so that a killed process loses none of its events. A page cannot write the file,
+// so its events come late, and its last ones can be lost in a crash.
 
 import { appendFileSync, readFileSync } from 'node:fs'
 import type { Event, Recorded } from './events.ts'
@@ -7,12 +8,13 @@ import type { Event, Recorded } from './events.ts'
 /** Monotonic, the same in all processes of the machine, and unaffected by the wrong clocks that scenarios give to clients. */
 export const machineMs = () => Number(process.hrtime.bigint() / 1_000_000n)
 
-export function record(path: string, event: Event): void {
-  appendFileSync(path, `${JSON.stringify({ atMs: machineMs(), ...event })}\n`)
+export function record(path: string, event: Event, atMs = machineMs()): void {
+  appendFileSync(path, `${JSON.stringify({ atMs, ...event })}\n`)
 }
 
 export function readHistory(path: string): Recorded[] {
   // The text after the last newline is empty, or a line that is still being written.
   const lines = readFileSync(path, 'utf8').split('\n').slice(0, -1)
-  return lines.map((line) => JSON.parse(line))
+  const events: Recorded[] = lines.map((line) => JSON.parse(line))
+  return events.sort((one, other) => one.atMs - other.atMs)
 }

@@ -5,7 +5,10 @@ import { directLinks } from './direct-links.ts'
 import type { Event } from './events.ts'
 import { Host } from './host.ts'
 
-declare const recordEvent: (event: Event) => void
+declare const recordEvent: (event: Event, dateMs: number) => void
+
+/** The host replaces `Date.now`. */
+const realNow = Date.now
 
 // Routes every data channel through the gate.
 const { createDataChannel } = RTCPeerConnection.prototype
@@ -24,5 +27,5 @@ RTCPeerConnection.prototype.createDataChannel = function (...args) {
 
 export const host = new Host(
   ({ edges, identity }, token) => connect(edges, { ...token, ...(identity && { identity: identity.name }) }),
-  recordEvent,
+  (event) => recordEvent(event, realNow()),
 )

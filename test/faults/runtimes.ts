@@ -10,8 +10,8 @@ import type { TestBrowser } from '../support/browser.ts'
 import { bundled } from '../support/bundles.ts'
 import { cheapPlacesBundled } from '../support/cheap-node-ids.ts'
 import { pageScript } from '../support/page-script.ts'
-import type { ClientName } from './events.ts'
-import { record } from './history.ts'
+import type { ClientName, Event } from './events.ts'
+import { machineMs, record } from './history.ts'
 import type { Host } from './host.ts'
 
 export interface Runtime {
@@ -156,7 +156,10 @@ export class BrowserRuntime implements Runtime {
     tab.on('pageerror', ({ stack }) =>
       record(this.#history, { type: 'violation', rule: 'uncaught-error', text: `${client}: ${stack}` }),
     )
-    await tab.exposeFunction('recordEvent', record.bind(undefined, this.#history))
+    const dateToMachineMs = machineMs() - Date.now()
+    await tab.exposeFunction('recordEvent', (event: Event, dateMs: number) =>
+      record(this.#history, event, dateMs + dateToMachineMs),
+    )
     await tab.evaluate(await pageScript('faults', `export { host } from './test/faults/page-host.ts'`))
     return tab
   }
