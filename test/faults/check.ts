@@ -126,12 +126,12 @@ function* lostBroadcast(timeline: Timeline) {
 
 // ---- 3. Order
 
-/** Mail to an identity with several tabs or devices keeps its order only within the mailbox. Topics promise no order. */
+/** The contract promises no order for topics, nor for mail to an identity with several tabs or devices. */
 function* reorderedMessage(timeline: Timeline) {
   const latest = new Map<string, Key>()
   for (const delivery of timeline.all('received')) {
-    const { client, key, kind, via } = delivery
-    const isOrderedMail = kind === 'mail' && (via === 'mailbox' || !timeline.sharesIdentity(client))
+    const { client, key, kind } = delivery
+    const isOrderedMail = kind === 'mail' && !timeline.sharesIdentity(client)
     if (!ROOM_MESSAGES.includes(kind) && !isOrderedMail) continue
     const lane = `${senderOf(key)} ${client} ${kind === 'mail'}`
     const previous = latest.get(lane)

@@ -364,7 +364,8 @@ export class Workload {
       size: Number(size),
       bytes: all.subarray(STREAM_HEADER_BYTES),
     })
-    await stream.writable.close()
+    // Closing a writable that has failed gives a TypeError. A pipe gives the reason.
+    await new Blob([]).stream().pipeTo(stream.writable)
   }
 
   async #acceptFile(file: IncomingFile): Promise<undefined> {
