@@ -90,6 +90,7 @@ export class Contract implements Observer {
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
+      !error.message.includes('its clock disagreed') && // Section 8 allows an error that names the clock.
       this.#nowMs - call.startedAtMs < timeoutMs - 2
     )
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
