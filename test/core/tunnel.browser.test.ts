@@ -53,7 +53,7 @@ it('tunnel: two pages behind the proxy chat, go direct, and notice a crashed pag
 
 it('tunnel: a page that navigates away leaves its room at once', { tags: ['slow'] }, async () => {
   const [alice, bob] = await openPair(browser, proxy.url, { relayOnly: true })
-  await alice.sends('hello')
+  await bob.sends('hello', { to: alice })
   await bob.page.goto('about:blank')
   await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
   await browser.closePages()

@@ -4,12 +4,12 @@
 import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/tunnel/events.ts'
 import { TUNNEL_POST_LENGTH_MAX, TUNNEL_POST_PERIOD_MS } from '../../../protocol/core/tunnel/limits.ts'
 import type { EdgeAddress } from './edge-info.ts'
+import { watchPageHide } from './network-change.ts'
 
 const BROKEN = { code: 1006, reason: '' }
 const EVENT_PREFIX = 'data: '
 /** A closed socket sends its last messages for this long. */
 const FLUSH_TIMEOUT_MS = 2_000
-const KEEPALIVE_LENGTH_MAX = 4_096
 /** The wait after a refused request, if the edge names none. */
 const RETRY_MS = 1_000
 
@@ -65,6 +65,10 @@ export class TunnelSocket {
     if ('key' in event) {
       this.#key = event.key
       this.readyState = WebSocket.OPEN
+      const stopWatching = watchPageHide(() => this.#sayGoodbye())
+      // Chromium aborts the requests of a page that navigates shortly before `pagehide`, and the edge has not noticed that yet.
+      if (typeof window !== 'undefined')
+        this.#ended.signal.addEventListener('abort', () => setTimeout(stopWatching, FLUSH_TIMEOUT_MS))
     } else {
       const { message } = event
       this.onmessage?.({ data: typeof message === 'string' ? message : message.buffer } as MessageEvent)
@@ -76,15 +80,11 @@ export class TunnelSocket {
     if (this.#isPosting) return
     this.#isPosting = true
     const { signal } = this.#ended
-    const headers = { Authorization: `Bearer ${this.#key}` }
     while (this.#unsent !== '' && !signal.aborted) {
       const body = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
       const paced = sleep(TUNNEL_POST_PERIOD_MS)
-      // A page that is being closed can only say goodbye with a request that outlives it. Browsers allow that for small ones.
-      const keepalive = this.readyState === WebSocket.CLOSING && body.length < KEEPALIVE_LENGTH_MAX
-      const request = { method: 'POST', headers, body, signal, keepalive }
       // A failed request ends the socket below, and its owner reconnects.
-      const response = await fetch(this.#edge.address('v1/tunnels/events'), request).catch(() => undefined)
+      const response = await this.#request(body, { signal }).catch(() => undefined)
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)
       else if (response?.status === 429) await sleep(await retryAfterMs(response))
       else {
@@ -95,6 +95,17 @@ export class TunnelSocket {
       await paced
     }
     this.#isPosting = false
+  }
+
+  #request(body: string, init: RequestInit): Promise<Response> {
+    const headers = { Authorization: `Bearer ${this.#key}` }
+    return fetch(this.#edge.address('v1/tunnels/events'), { method: 'POST', headers, body, ...init })
+  }
+
+  /** A page that is being closed cannot wait for its turn, so its goodbye is a request of its own that outlives it. */
+  #sayGoodbye(): void {
+    // If it fails, the room sees a lost connection and waits for the grace period.
+    this.#request(encodeEvent({ code: 1000, reason: '' }), { keepalive: true }).catch(() => {})
   }
 
   #end(event: { readonly code: number; readonly reason: string }): void {

@@ -74,6 +74,7 @@ export class Streams {
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
+    if (link.isClosed) return // It ended while this code was loading.
     this.#owner.features?.shaper?.moved(link, false, message.length)
     this.#of(link).message(message)
   }

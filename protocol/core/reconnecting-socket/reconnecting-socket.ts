@@ -138,7 +138,7 @@ export class ReconnectingSocket {
   #earlyPingAtMs = NEVER
   #pongByMs = NEVER
   #renewAtMs = NEVER
-  /** Refused passes since the edge last accepted a socket. */
+  /** Refused passes in a row. An attempt that is lost on the way starts the count again, because it has used up the edge's challenge. */
   #passRefusals = 0
   /** Until then, an attempt that we abandoned can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
@@ -240,6 +240,7 @@ export class ReconnectingSocket {
 
   /** Replaces the socket. */
   renew(nowMs: number, isLeaving = false): void {
+    this.#passRefusals = 0
     if (this.#state === 'connecting') this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     this.#closeSocket(isLeaving)
     this.#interrupted(nowMs)
@@ -284,7 +285,7 @@ export class ReconnectingSocket {
       if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) return this.#end('pass-refused')
       // Another pass usually helps, so the first one is tried at once.
       if (this.#passRefusals === 1) return this.#obtainPass()
-    }
+    } else this.#passRefusals = 0
     this.#interrupted(nowMs)
   }
 

@@ -157,7 +157,7 @@ export class Client {
   }
 
   #end(): void {
-    this.endedAtMs = this.nowMs
+    this.endedAtMs = Math.min(this.endedAtMs, this.nowMs)
     for (const visit of this.visits) visit.end()
   }
 }
