@@ -35,8 +35,12 @@ describe('clients that send reports', () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
-    for (const each of [one, other]) for (const room of ['lobby', 'annex']) await each.join(room)
-    await one.channel('chat').send('hello', { to: other.id })
+    // One room after the other. Peers that meet in both at once start two handshakes, and count the rest of the spare one as dropped.
+    for (const name of ['lobby', 'annex']) {
+      const [room] = [await one.join(name), await other.join(name)]
+      await expect.poll(() => room.peers.length).toBe(1)
+      await one.channel('chat').send('hello', { to: other.id })
+    }
     await eventually(async () => {
       const shown = await ask(`topology?network=${network}`)
       expect(shown.peers.map(({ id }) => id).sort()).toEqual([one.id, other.id].sort())

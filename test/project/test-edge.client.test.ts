@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000
 
 beforeAll(buildEdge, 60_000)
 
-it('setOnline(): an offline client leaves its room, and returns when it is online', async () => {
+it('setOnline(): an offline client is shown as reconnecting until it is online again', async () => {
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
   await using bob = await connect(edge.url)
@@ -22,10 +22,10 @@ it('setOnline(): an offline client leaves its room, and returns when it is onlin
   expect(room.peers.map(({ id }) => id)).toEqual([alice.id])
 
   edge.setOnline(alice, false)
-  await expect.poll(() => room.peers.length).toBe(0)
+  await expect.poll(() => room.peers[0]?.state).toBe('reconnecting')
   expect(room.state).toBe('joined')
   edge.setOnline(alice, true)
-  await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([alice.id])
+  await expect.poll(() => room.peers[0]?.state).toBe('connected')
 })
 
 it('advance(): an unread message expires when the clock moves past its lifetime', {

@@ -224,6 +224,10 @@ export class Contract implements Observer {
       (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
     if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
+    // A receiver that has lost this room's socket without noticing does not know a newcomer yet, and says so through another room.
+    const isUnknownThere =
+      error?.cause === 'not-in-room' && this.#acquaintance(receiver, from.client).joinedAtMs > settledAtMs
+    if (isUnknownThere && this.#faults.troubled(pages, 0, settledAtMs)) return true
     if (error?.code !== 'timeout') return false
     const patienceMs = PROGRESS_MS + workMs
     return timeoutMs < patienceMs || this.#faults.troubled(pages, settledAtMs - patienceMs, settledAtMs)
