@@ -2,6 +2,7 @@
 
 export { agreement } from './agreement/index.ts'
 export { blacklist } from './blacklist/index.ts'
+export { drain } from './drain/index.ts'
 export { network } from './network/index.ts'
 export { parties } from './parties/index.ts'
 export { protection } from './protection/index.ts'

@@ -12,6 +12,10 @@ export interface ObjectFeature {
   readonly name: string
   /** Takes the option of `edge()` that has the feature's name. */
   configure?(option: unknown): void
+  /** Services that run in `Bookkeeper` objects, by name. A service that sets an alarm has an `alarm()` method. */
+  readonly services?: Readonly<
+    Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
+  >
   admit?(object: ConnectedObject): PeerAdmission
   /** Returns undefined if the feature has nothing to do in this room. */
   observeRoom?(room: ObservedRoom): RoomObserver | undefined

@@ -6,7 +6,7 @@ import { MIB } from '../core/units.ts'
 export const NOT_BACKED_UP: readonly string[] = [
   'BACKUP_CATALOGS',
   'CONNECTION_COUNTERS',
-  'DRAIN_SWITCH',
+  'BOOKKEEPERS',
   'HOP_DIRECTORIES',
   'PEERJS_SHARDS',
   'ROOMS',

@@ -17,7 +17,7 @@ const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': '
 /** Returns the core and the given features. Some routes of the core describe all features. */
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
   const others = Object.values(features)
-  const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox' }
+  const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', BOOKKEEPERS: 'Bookkeeper' }
   let text: string | undefined
   const core: EdgeFeature = {
     name: 'core',

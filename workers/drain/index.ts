@@ -1,15 +1,14 @@
 // Drain: an administrator asks all clients to use the next edge of their list. The edge refuses no
 // client, because some know no other edge, and mailboxes stay open at all edges.
 
+import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
 import { DRAIN_CACHE_MS } from '../../protocol/drain/limits.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
+import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { described, flag, json, ms, object, optional } from '../core/schema.ts'
 
 type Call = 'leaveInMs' | 'drain' | 'undo'
 
-interface Bindings extends Env {
-  readonly DRAIN_SWITCH: Namespace<Record<Call, () => Promise<number | undefined>>>
-}
+type DrainSwitch = Record<Call, () => number | undefined>
 
 const answers = {
   200: json(
@@ -20,7 +19,6 @@ const answers = {
 
 export const drain: EdgeFeature = {
   name: 'drain',
-  objects: { DRAIN_SWITCH: 'DrainSwitch' },
   routes: {
     'GET /v1/drain': {
       summary: 'Should clients use another edge?',
@@ -51,7 +49,7 @@ let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | u
 const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS
 
 async function ask(c: EdgeContext, call: Call): Promise<Response> {
-  const leaveInMs = await (c.env as Bindings).DRAIN_SWITCH.getByName('edge')[call]()
+  const leaveInMs = await bookkeeper<DrainSwitch>(c.env, 'drain')[call]()
   known = { atMs: Date.now(), leaveInMs }
   return answer(c)
 }

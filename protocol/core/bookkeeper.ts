@@ -1,0 +1,44 @@
+// How the Worker and other objects call the edge's bookkeeping services, such as the blacklist and the metrics. All services share the
+// class `Bookkeeper`, because an account may have only 100 Durable Object classes. Each object hosts one service, which its name selects.
+
+export interface BookkeeperStub {
+  run(method: string, args: readonly unknown[]): Promise<unknown>
+}
+
+export interface BookkeeperEnv {
+  readonly BOOKKEEPERS: { getByName(name: string): BookkeeperStub }
+}
+
+/** The methods of a service as its callers see them. */
+export type Remote<Service> = {
+  readonly [Method in keyof Service]: Service[Method] extends (...args: infer Args) => infer Result
+    ? (...args: Args) => Promise<Awaited<Result>>
+    : never
+}
+
+/**
+ * Returns a client for one instance of a service. `name` starts with `network/` if the instance belongs to a network, and is empty for
+ * a service that exists once per deployment. Every call uses a new stub, because a stub stays broken after its object has failed.
+ *
+ * @example
+ * const leaveInMs = await bookkeeper<DrainSwitch>(env, 'drain').leaveInMs()
+ */
+export function bookkeeper<Service>(env: BookkeeperEnv, service: string, name = ''): Remote<Service> {
+  const objectName = bookkeeperName(service, name)
+  return new Proxy({} as Remote<Service>, {
+    get(_, method) {
+      // `await` looks for a `then` method on every value.
+      if (typeof method !== 'string' || method === 'then') return undefined
+      return (...args: readonly unknown[]) => env.BOOKKEEPERS.getByName(objectName).run(method, args)
+    },
+  })
+}
+
+export function bookkeeperName(service: string, name: string): string {
+  return `${name}#${service}`
+}
+
+export function parseBookkeeperName(objectName: string): { readonly service: string; readonly name: string } {
+  const at = objectName.lastIndexOf('#')
+  return { service: objectName.slice(at + 1), name: objectName.slice(0, Math.max(0, at)) }
+}
