@@ -1,18 +1,13 @@
 // The tables of a DHT shard. `npm run migrations` makes the SQL in migrations/ from this file, and
-// a test compares them. WITHOUT ROWID was added by hand, because drizzle-kit cannot write it.
+// a test compares them.
 //
 // The platform charges for written rows. So there is no second index, and no row numbers, which would write two rows for each new record.
 // Without them the file is larger: 8.8 instead of 5.5 KB for a row of 5.3 KB, and an insert takes 107 instead of 36 µs (60,000 rows, SQLite
 // in Node, one core, two rounds). A second row for a million announcements costs a dollar, and the larger file for their two hours a fifth
 // of a cent.
 
-import { customType, integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-
-/** Plain bytes, because drizzle's own blobs are Buffers. */
-const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
-  dataType: () => 'blob',
-  fromDriver: (value) => new Uint8Array(value),
-})
+import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
+import { bytes } from '../core/tables.ts'
 
 export const records = sqliteTable(
   'records',

@@ -16,7 +16,8 @@ import type {
 } from '../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../protocol/dht/shard/types.ts'
 import type { Key } from '../../protocol/dht/types.ts'
-import { hasTables, migrate } from './migrations.ts'
+import { Tables } from '../core/tables.ts'
+import { migrations } from './migrations/index.ts'
 import { prepareStatements, type Statements } from './statements.ts'
 
 const SINGLE_ROW_ID = 1
@@ -28,11 +29,13 @@ const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
 export class SqliteShardStore implements ShardStore {
   readonly #storage: DurableObjectStorage
+  readonly #tables: Tables
   #statements: Statements | undefined
 
   constructor(storage: DurableObjectStorage) {
     this.#storage = storage
-    if (hasTables(storage)) this.#make()
+    this.#tables = new Tables(storage, migrations)
+    if (this.#tables.read() !== undefined) this.#make()
   }
 
   get exists(): boolean {
@@ -200,8 +203,7 @@ export class SqliteShardStore implements ShardStore {
   }
 
   #make(): Statements {
-    migrate(this.#storage)
-    this.#statements = prepareStatements(this.#storage)
+    this.#statements = prepareStatements(this.#tables.write())
     return this.#statements
   }
 }

@@ -17,8 +17,8 @@ import {
   sql,
   sum,
 } from 'drizzle-orm'
-import { drizzle } from 'drizzle-orm/durable-sqlite'
 import { type LookupKind, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
+import type { Database } from '../core/tables.ts'
 import { heads, providers, records, splits, states, usages } from './schema.ts'
 
 const { placeholder } = sql
@@ -36,12 +36,10 @@ function excluded<Name extends string>(...names: readonly Name[]): Record<Name, 
 }
 
 export type Statements = ReturnType<typeof prepareStatements>
-type Database = ReturnType<typeof drizzle>
 
 const ANNOUNCEMENT = SLOTS.indexOf('announcement')
 
-export function prepareStatements(storage: DurableObjectStorage) {
-  const db = drizzle(storage, { casing: 'snake_case' })
+export function prepareStatements(db: Database) {
   return {
     ...recordStatements(db),
     ...providerStatements(db),

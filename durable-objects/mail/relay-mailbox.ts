@@ -49,12 +49,12 @@ import { PutForwarder } from './put-forwarder.ts'
 import { type Answer, type PutOrigin, PutQueue } from './put-queue.ts'
 import { RegistryNotifier } from './registry-notifier.ts'
 import { SocketHandler } from './socket-handler.ts'
-import { SqliteEnvelopeStore, SqliteOwnerStore, Tables } from './sqlite-store.ts'
+import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
 export class RelayMailbox extends EdgeObject<MailboxEnv> {
   readonly #rules: ReturnType<typeof mailboxRules>
   readonly #place: MailboxPlace | undefined
-  readonly #tables: Tables
+  readonly #tables: MailboxTables
   readonly #expiry: MailboxExpiry
   readonly #owner: SqliteOwnerStore
   readonly #alarm: Alarm
@@ -76,7 +76,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     super(ctx, env)
     this.#rules = mailboxRules(env)
     this.#place = placeOf(ctx.id.name)
-    this.#tables = new Tables(ctx.storage)
+    this.#tables = new MailboxTables(ctx.storage)
     this.#owner = new SqliteOwnerStore(this.#tables)
     this.#alarm = new Alarm(ctx, this.#tables.exist)
     this.#leases = new Leases(ctx, env, this.#alarm)

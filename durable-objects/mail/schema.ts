@@ -4,13 +4,8 @@
 // The key is SQLite's row number. `WITHOUT ROWID` writes as many rows, but inserting 4,000 envelopes of 4 KiB took 1.6 to 2 times as long
 // (three rounds, workerd 1.20261023.1), because inner nodes hold whole rows. A row is used again when its envelopes are deleted.
 
-import { customType, integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-
-/** Plain bytes, because drizzle's own blobs are Buffers. */
-const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
-  dataType: () => 'blob',
-  fromDriver: (value) => new Uint8Array(value),
-})
+import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
+import { bytes } from '../core/tables.ts'
 
 /**
  * Envelopes and counts. Deleting envelopes writes a row in any case, so the counts go into that row for free. New envelopes go into empty

@@ -11,6 +11,7 @@ import {
   type OwnerStore,
   type StoredEnvelope,
 } from '../../protocol/mail/mailbox/types.ts'
+import { Tables } from '../core/tables.ts'
 import { BatchCache } from './batch-cache.ts'
 import {
   EMPTY_BATCH,
@@ -22,20 +23,22 @@ import {
   without,
 } from './envelope-batch.ts'
 import { EnvelopeRows, type Touched } from './envelope-rows.ts'
-import { hasTables, migrate } from './migrations.ts'
+import { migrations } from './migrations/index.ts'
 import { prepareStatements, type Statements } from './statements.ts'
 
 const SINGLE_ROW_ID = 1
 const MANY = Number.POSITIVE_INFINITY
 
 /** The tables, shared by both stores of an object. Undefined before they exist. */
-export class Tables {
+export class MailboxTables {
   readonly storage: DurableObjectStorage
+  readonly #tables: Tables
   #statements: Statements | undefined
 
   constructor(storage: DurableObjectStorage) {
     this.storage = storage
-    if (hasTables(storage)) this.make()
+    this.#tables = new Tables(storage, migrations)
+    if (this.#tables.read() !== undefined) this.make()
   }
 
   get exist(): boolean {
@@ -43,8 +46,7 @@ export class Tables {
   }
 
   make(): void {
-    migrate(this.storage)
-    this.#statements ??= prepareStatements(this.storage)
+    this.#statements ??= prepareStatements(this.#tables.write())
   }
 
   async deleteAll(): Promise<void> {
@@ -65,11 +67,11 @@ export class Tables {
 }
 
 export class SqliteEnvelopeStore implements EnvelopeStore {
-  readonly #tables: Tables
+  readonly #tables: MailboxTables
   readonly #recent = new BatchCache()
   #rows: EnvelopeRows | undefined
 
-  constructor(tables: Tables) {
+  constructor(tables: MailboxTables) {
     this.#tables = tables
   }
 
@@ -185,11 +187,11 @@ function columnsOf({ heads, envelopes }: EnvelopeBatch) {
 }
 
 export class SqliteOwnerStore implements OwnerStore {
-  readonly #tables: Tables
+  readonly #tables: MailboxTables
   /** Cached, because every put needs it. */
   #row: AccessRules | 'none' | undefined
 
-  constructor(tables: Tables) {
+  constructor(tables: MailboxTables) {
     this.#tables = tables
   }
 

@@ -1,7 +1,7 @@
 // The SQL statements of a mailbox, prepared once for each object. Preparing one takes four times as long as running it.
 
 import { asc, eq, lt, type Placeholder, sql } from 'drizzle-orm'
-import { drizzle } from 'drizzle-orm/durable-sqlite'
+import type { Database } from '../core/tables.ts'
 import { batches, oneTimePrekeys, owners, publications } from './schema.ts'
 
 const { placeholder } = sql
@@ -14,10 +14,8 @@ function values<Name extends string>(...names: readonly Name[]): Placeholders<Na
 }
 
 export type Statements = ReturnType<typeof prepareStatements>
-type Database = ReturnType<typeof drizzle>
 
-export function prepareStatements(storage: DurableObjectStorage) {
-  const db = drizzle(storage, { casing: 'snake_case' })
+export function prepareStatements(db: Database) {
   return { ...envelopeStatements(db), ...ofOwner(db) }
 }
 

@@ -5,9 +5,12 @@ import { toSnakeCase } from 'drizzle-orm/casing'
 import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
 import { unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
-import { migrate } from '../../durable-objects/mail/migrations.ts'
 import * as schema from '../../durable-objects/mail/schema.ts'
-import { SqliteEnvelopeStore, SqliteOwnerStore, Tables } from '../../durable-objects/mail/sqlite-store.ts'
+import {
+  MailboxTables,
+  SqliteEnvelopeStore,
+  SqliteOwnerStore,
+} from '../../durable-objects/mail/sqlite-store.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
@@ -21,7 +24,7 @@ import { noise, type Stores, storeCompliance, storedEnvelopeOf } from './mailbox
 import { mailboxObject } from './mailbox-objects.edge.ts'
 
 function storesOver(storage: DurableObjectStorage): Stores {
-  const tables = new Tables(storage)
+  const tables = new MailboxTables(storage)
   return {
     envelopes: new SqliteEnvelopeStore(tables),
     owner: new SqliteOwnerStore(tables),
@@ -197,7 +200,7 @@ describe('mailbox store: rows', () => {
         access: access.written,
         publishing: publishing.written,
         drawing: drawing.written,
-      }).toEqual({ opening: 12, access: 1, publishing: 65, drawing: 1 })
+      }).toEqual({ opening: 9, access: 1, publishing: 65, drawing: 1 })
     })
   })
 })
@@ -271,8 +274,8 @@ describe('mailbox store: migrations', () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       const again = rowsOf(storage, (counted) => {
-        migrate(counted)
-        migrate(counted)
+        new MailboxTables(counted).make()
+        new MailboxTables(counted).make()
       })
       expect(again.written).toBe(0)
     })

@@ -1,0 +1,71 @@
+// How an object or a Bookkeeper service stores things: in drizzle tables, which are created at the first write.
+//
+// Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can
+// hold several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and keeps an object that has stored anything for ever, so
+// an object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other
+// events must not run between two statements.
+
+import { drizzle } from 'drizzle-orm/durable-sqlite'
+import { customType } from 'drizzle-orm/sqlite-core'
+
+export type Database = ReturnType<typeof drizzle>
+
+/** What `migrations/index.ts` exports. Never change a published migration: add a new one. */
+export interface Migrations {
+  readonly name: string
+  readonly steps: readonly string[]
+}
+
+const BREAKPOINT = '--> statement-breakpoint'
+
+/** A column of plain bytes, because drizzle's own blobs are Buffers. */
+export const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
+  dataType: () => 'blob',
+  fromDriver: (value) => new Uint8Array(value),
+})
+
+/**
+ * The tables of one schema in one object. It caches nothing, so it stays correct after `deleteAll()` or a rolled back transaction.
+ *
+ * @example
+ * const tables = new Tables(ctx.storage, migrations)
+ * const all = tables.read()?.select().from(notes).all() ?? []
+ * tables.write().insert(notes).values({ text: 'hello' }).run()
+ */
+export class Tables {
+  readonly #storage: DurableObjectStorage
+  readonly #steps: readonly string[]
+  /** Holds the number of applied migrations. A key costs one written row, and a table of migrations would cost three. */
+  readonly #versionKey: string
+  #database: Database | undefined
+
+  constructor(storage: DurableObjectStorage, { name, steps }: Migrations) {
+    this.#storage = storage
+    this.#steps = steps
+    this.#versionKey = `schema:${name}`
+  }
+
+  /** Returns the database, or undefined if nothing was ever written. It does not create the tables. */
+  read(): Database | undefined {
+    const applied = this.#storage.kv.get<number>(this.#versionKey)
+    return applied === undefined ? undefined : this.#migrate(applied)
+  }
+
+  /** Returns the database, after creating the tables if necessary. */
+  write(): Database {
+    return this.read() ?? this.#migrate(0)
+  }
+
+  /** Applies the missing migrations in order, or none if one fails. */
+  #migrate(applied: number): Database {
+    const storage = this.#storage
+    if (applied < this.#steps.length)
+      storage.transactionSync(() => {
+        for (const step of this.#steps.slice(applied))
+          for (const statement of step.split(BREAKPOINT)) storage.sql.exec(statement)
+        storage.kv.put(this.#versionKey, this.#steps.length)
+      })
+    this.#database ??= drizzle(storage, { casing: 'snake_case' })
+    return this.#database
+  }
+}

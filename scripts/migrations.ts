@@ -1,0 +1,44 @@
+// `npm run migrations [-- folder…]` runs drizzle-kit for each `schema.ts` under durable-objects/, or for those in the given folders. It
+// writes the SQL into `migrations/` beside the schema, with an `index.ts` to pass to `Tables` (durable-objects/core/tables.ts).
+
+import { execFileSync } from 'node:child_process'
+import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { basename, dirname, relative } from 'node:path'
+
+const ROOT = 'durable-objects'
+
+/**
+ * Unless its key is one integer, a table with row numbers needs an index for its key, and Cloudflare bills that as a second written row.
+ * drizzle-kit cannot write WITHOUT ROWID, so it is added here.
+ */
+function withoutRowIds(sql: string): string {
+  return sql.replace(/^CREATE TABLE .*\n(?:\t.*\n)+\)/gm, (table) =>
+    table.includes('PRIMARY KEY') && !table.includes('integer PRIMARY KEY')
+      ? `${table} WITHOUT ROWID`
+      : table,
+  )
+}
+
+function generate(name: string): void {
+  const out = `${ROOT}/${name}/migrations`
+  const files = () => globSync(`${out}/*.sql`).sort()
+  const before = files()
+  const options = { dialect: 'sqlite', casing: 'snake_case', schema: `${ROOT}/${name}/schema.ts`, out }
+  const flags = Object.entries(options).map(([flag, value]) => `--${flag}=${value}`)
+  execFileSync('drizzle-kit', ['generate', ...flags, `--name=${basename(name)}`], { stdio: 'inherit' })
+  const steps = files()
+  for (const file of steps.slice(before.length))
+    writeFileSync(file, withoutRowIds(readFileSync(file, 'utf8')))
+  const index = [
+    '// Written by `npm run migrations`.\n',
+    `/// <reference path="${relative(out, ROOT)}/sql.d.ts" />`,
+    ...steps.map((file, step) => `import step${step} from './${basename(file)}'`),
+    `\nexport const migrations = { name: '${name}', steps: [${steps.map((_, step) => `step${step}`)}] }`,
+  ]
+  writeFileSync(`${out}/index.ts`, index.join('\n'))
+  execFileSync('biome', ['check', '--write', out], { stdio: 'inherit' })
+}
+
+const chosen = process.argv.slice(2)
+for (const name of chosen.length > 0 ? chosen : globSync('**/schema.ts', { cwd: ROOT }).map(dirname))
+  generate(name)
