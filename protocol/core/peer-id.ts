@@ -8,7 +8,7 @@ export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 export const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
 /** `bciq` and the next letter hold the multihash prefix. The last letter ends in three zero bits, so an id has one spelling. */
-const TEXT_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
+export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
 
 export function peerIdText(bytes: Uint8Array): PeerId {
   if (bytes.length !== PEER_ID_BYTES)
@@ -25,7 +25,7 @@ export function checkPeerId(text: string): asserts text is PeerId {
 }
 
 export function isPeerId(text: string): text is PeerId {
-  return typeof text === 'string' && TEXT_FORM.test(text)
+  return typeof text === 'string' && PEER_ID_FORM.test(text)
 }
 
 /** Makes the string at once. Adding letter by letter makes a string for each. */

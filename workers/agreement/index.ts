@@ -9,18 +9,15 @@ import {
   settingOfRoom,
 } from '../../protocol/agreement/settings.ts'
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
-import { isRoomName } from '../../protocol/core/names.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
-import { admitToRoom } from '../core/admission.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader, addressOf, keyedHash } from '../core/middleware/client-address.ts'
-import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
+import { refuseUpgrade } from '../core/refusal.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
-import { described, networkName, text } from '../core/schema.ts'
+import { described, networkName, roomName, text } from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
   erase(): Promise<void>
@@ -31,7 +28,7 @@ interface Bindings extends Env, RoomLists {
 }
 
 const path = {
-  room: described('The room that the agreement belongs to', text({ maxLength: NAME_LENGTH_MAX })),
+  room: described('The room that the agreement belongs to', roomName),
 }
 const query = {
   network: networkName,
@@ -48,6 +45,7 @@ export const agreement: EdgeFeature = {
   routes: {
     'GET /v1/agreements/:room': {
       summary: "Open the socket of a room's agreement",
+      access: { right: 'join' },
       description:
         'Join and pass are subprotocols, as for a room. The frames are in protocol/agreement/README.md.',
       priority: 'high',
@@ -57,7 +55,7 @@ export const agreement: EdgeFeature = {
       errors: { 426: ['upgrade-required'] },
       handler: openLog,
     },
-    'POST /v1/agreements/:room/lease': leaseRoute({ access: 'rooms', path, query }, logOf),
+    'POST /v1/agreements/:room/lease': leaseRoute({ access: { right: 'join' }, path, query }, logOf),
     'DELETE /v1/agreements/:room': {
       summary: "Delete a room's agreement and lift its bans, so that the room can found a new one",
       access: 'admin',
@@ -77,27 +75,20 @@ function logOf(c: EdgeContext): LogStub | undefined {
   const env = c.env as Bindings
   const room = c.req.param('room') ?? ''
   const tag = c.req.query('tag') ?? ''
-  const setting = isRoomName(room) ? settingOfRoom(env, room) : undefined
+  const setting = settingOfRoom(env, room)
   if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS')) return undefined
   return env.AGREEMENT_LOGS.getByName(agreementObjectName(c.get('network'), room, tag))
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {
   const request = c.req.raw
-  if (!isUpgrade(request))
-    return refuse(c, 426, 'upgrade-required', 'an agreement is a WebSocket', {
-      headers: { Upgrade: 'websocket' },
-    })
   const log = logOf(c)
   if (log === undefined)
     return refuseUpgrade(request, 'not-allowed', 0, c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED)
-  const admission = await admitToRoom(c, c.req.param('room') ?? '')
-  if (!admission.admitted)
-    return refuseUpgrade(request, admission.code, admission.retryAfterMs, admission.detail)
   const caller: Caller = {
-    peer: peerIdText(admission.join.peer),
+    peer: peerIdText(c.get('join').peer),
     block: await blockOf(c),
-    pass: admission.newPass ?? '',
+    pass: c.get('newPass') ?? '',
   }
   const headers = {
     Upgrade: 'websocket',

@@ -1,12 +1,11 @@
-// Admits peers: checks the pass that a request shows, and gives passes to peers that have none.
+// Authenticates peers: checks the pass that a request shows, and gives passes to peers that have none.
 //
 // A pass travels in a header, never in an address, because addresses end up in logs and histories.
 
-import type { Right } from '../../protocol/core/access/access.ts'
 import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
-import { CAPABILITY, checkPass, type Pass } from '../../protocol/core/crypto/admission/pass.ts'
+import { CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/crypto/admission/pass.ts'
 import {
   decidePass,
   type GivenPass,
@@ -18,33 +17,21 @@ import { sessionOf } from '../../protocol/core/crypto/identity.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { checkAccess, splitCredentials } from './access/authorization.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'
-import { admitNewcomer, admitPeer, type EdgeContext, leastStampBits } from './feature.ts'
-import { counters } from './metrics/counters.ts'
+import { admitNewcomer, type EdgeContext, leastStampBits, type PeerAccess } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
-import { extraBits, hasFreePass, peerWaitMs, takeFreePass } from './middleware/rate-buckets.ts'
-import { refuse } from './refusal.ts'
+import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-buckets.ts'
+import type { HttpRefusal } from './refusal.ts'
 
-export interface Refused {
-  readonly admitted: false
-  readonly code: RefusalCode
-  readonly retryAfterMs?: number
-  /** A challenge for the client's next request for a pass, or the reason for `not-allowed`. */
-  readonly detail?: string
+/** A peer that has proven who it is, and the access token that it showed, which is not verified yet. */
+export interface Caller {
+  readonly pass: CheckedPass
+  readonly token: string | undefined
 }
 
-export type Admission =
-  | {
-      readonly admitted: true
-      readonly join: JoinFrame
-      readonly grant: Uint8Array
-      /** The pass that this peer was given just now, for the room to hand over. */
-      readonly newPass?: string | undefined
-    }
-  | Refused
+type Right = PeerAccess['right']
 
 const PASS_CODES = {
   malformed: 'pass-malformed',
@@ -55,7 +42,7 @@ const PASS_CODES = {
   'wrong-key': 'pass-foreign',
 } as const satisfies Partial<Record<AdmissionRefusal, RefusalCode>>
 
-export function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof PASS_CODES] {
+function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof PASS_CODES] {
   return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
 }
 
@@ -100,69 +87,46 @@ export async function issuePass(
   return given
 }
 
-export async function admitToRoom(c: EdgeContext, room: string): Promise<Admission> {
-  const offered = c.req.header('Sec-WebSocket-Protocol')
-  if (!offersWaypost(offered)) return refused('version-mismatch')
-  const offeredFrame = offeredJoin(offered)
-  if (offeredFrame === undefined) return refused('bad-request')
-  const { pass: shown } = splitCredentials(offeredPass(offered) ?? '')
-  const { hash, ring } = await passCheck(c.env)
-  const { peer, session: secret } = offeredFrame
-  const join = { ...offeredFrame, session: await sessionOf(hash, peer, secret) }
-  let newPass: string | undefined
-  if (shown.length === PASS_REQUEST_LETTERS) {
-    const given = await firstPass(c, shown, socketOfRoom(room, join.session))
-    if (typeof given !== 'string') return given
-    newPass = given
-  }
-  const pass = newPass ?? shown
-  const terms = { network: c.get('network'), subject: join.peer }
-  const checked = await checkPass(hash, ring, pass, terms, Date.now())
-  if (typeof checked === 'string') return refused(passCode(checked))
-  if ((checked.capabilities & CAPABILITY.rooms) === 0) return refused('pass-foreign')
-  const refusal = await refusalOnSocket(c, join.peer, 'join')
-  if (refusal !== undefined) return refusal
-  if (newPass !== undefined) counters.passes.add('')
-  return { admitted: true, join, grant: checked.grant, newPass }
-}
-
-/** For a peer that showed its pass: returns why it may not open a socket now, or undefined if it may. Sets `lease`. */
-export async function refusalOnSocket(
+/**
+ * Checks the pass among the subprotocols of an upgrade. The socket of a `room` also offers a join, and may show a request for a pass
+ * instead of one; this sets `join` and `newPass`.
+ */
+export async function authenticateSocket(
   c: EdgeContext,
-  peer: Uint8Array,
   right: Right,
-): Promise<Refused | undefined> {
-  const waitMs = peerWaitMs(c, peer)
-  if (waitMs > 0) return refused('rate-limited', waitMs)
-  const [, code, , options] = (await admitPeer(c, peer)) ?? []
-  if (code !== undefined)
-    return refused(code in REFUSAL ? (code as RefusalCode) : 'forbidden', options?.retryAfterMs)
-  const { token } = splitCredentials(offeredPass(c.req.header('Sec-WebSocket-Protocol')) ?? '')
-  const lease = await checkAccess(c, peer, token, right)
-  if (typeof lease === 'string') return { ...refused('not-allowed'), detail: lease }
-  c.set('lease', lease)
-  return undefined
+  owner: Uint8Array | undefined,
+  room: string | undefined,
+): Promise<Caller | HttpRefusal> {
+  const offered = c.req.header('Sec-WebSocket-Protocol')
+  if (!offersWaypost(offered)) return [400, 'version-mismatch', 'the client speaks another wire version']
+  const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
+  if (room === undefined) return authenticate(c, pass, token, right, owner)
+  const join = offeredJoin(offered)
+  if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
+  const session = await sessionOf((await passCheck(c.env)).hash, join.peer, join.session)
+  c.set('join', { ...join, session })
+  if (pass.length !== PASS_REQUEST_LETTERS) return authenticate(c, pass, token, right, join.peer)
+  const given = await firstPass(c, pass, socketOfRoom(room, session))
+  if (typeof given !== 'string') return given
+  c.set('newPass', given)
+  return authenticate(c, given, token, right, join.peer)
 }
 
 const PASS_REQUEST_LETTERS = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
 
 /** Returns the pass for the request that a first visitor shows in place of one, or the refusal. */
-async function firstPass(c: EdgeContext, shown: string, socket: Uint8Array): Promise<string | Refused> {
+async function firstPass(c: EdgeContext, shown: string, socket: Uint8Array): Promise<string | HttpRefusal> {
   const body = fromBase64url(shown)
-  if (body === undefined) return refused('pass-malformed')
+  if (body === undefined) return passRefusal('pass-malformed')
   const given = await issuePass(c, body, socket)
   if (typeof given !== 'string') {
-    const [, full, , options] = (await admitNewcomer(c)) ?? []
-    return full === undefined ? given.pass : refused('edge-busy', options?.retryAfterMs)
+    const [, full, message = '', options] = (await admitNewcomer(c)) ?? []
+    return full === undefined ? given.pass : [429, 'edge-busy', message, options ?? {}]
   }
   const code = passCode(given)
-  if (code !== 'pass-expired' && code !== 'pass-forged') return refused(code)
-  const { challenge } = await passChallenge(c)
-  return { ...refused(code), detail: challenge }
-}
-
-function refused(code: RefusalCode, retryAfterMs = 0): Refused {
-  return { admitted: false, code, retryAfterMs }
+  if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
+  // The client makes its next request for a pass from this challenge.
+  return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
 }
 
 const PASS_ERRORS = {
@@ -172,37 +136,38 @@ const PASS_ERRORS = {
   'pass-foreign': 'the pass is for another network or peer, or does not allow this',
 } as const
 
-const RIGHT_OF = { rooms: 'join', mail: 'mail', records: 'dht' } as const
+const CAPABILITY_OF = { join: 'rooms', mail: 'mail', dht: 'records' } as const
 
 const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
 
-/** Returns the pass that a request shows in its Authorization header, or an error response. `subject`: the peer that it must belong to. */
-export async function requirePass(
+function passRefusal(code: keyof typeof PASS_ERRORS): HttpRefusal {
+  return code === 'pass-foreign' ? [403, code, PASS_ERRORS[code]] : [401, code, PASS_ERRORS[code], BEARER]
+}
+
+/** Checks the pass in the Authorization header. If there is an `owner`, the pass must belong to that peer. */
+export async function authenticateRequest(
   c: EdgeContext,
-  capability: keyof typeof CAPABILITY,
-  subject?: Uint8Array,
-): Promise<Pass | Response> {
+  right: Right,
+  owner: Uint8Array | undefined,
+): Promise<Caller | HttpRefusal> {
   const [scheme, shown, ...more] = (c.req.header('Authorization') ?? '').split(' ')
   if (scheme?.toLowerCase() !== 'bearer' || shown === undefined || more.length > 0)
-    return refuse(c, 401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER)
+    return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
+  const { pass, token } = splitCredentials(shown)
+  return authenticate(c, pass, token, right, owner)
+}
+
+async function authenticate(
+  c: EdgeContext,
+  shown: string,
+  token: string | undefined,
+  right: Right,
+  subject: Uint8Array | undefined,
+): Promise<Caller | HttpRefusal> {
   const { hash, ring } = await passCheck(c.env)
   const terms = { network: c.get('network'), ...(subject && { subject }) }
-  const credentials = splitCredentials(shown)
-  const pass = await checkPass(hash, ring, credentials.pass, terms, Date.now())
-  const code = typeof pass === 'string' ? passCode(pass) : 'pass-foreign'
-  if (typeof pass === 'string' || (pass.capabilities & CAPABILITY[capability]) === 0)
-    return code === 'pass-foreign'
-      ? refuse(c, 403, code, PASS_ERRORS[code])
-      : refuse(c, 401, code, PASS_ERRORS[code], BEARER)
-  const retryAfterMs = peerWaitMs(c, pass.subject)
-  if (retryAfterMs > 0)
-    return refuse(c, 429, 'rate-limited', 'too many requests from this peer; try again later', {
-      retryAfterMs,
-    })
-  const refusal = await admitPeer(c, pass.subject)
-  if (refusal !== undefined) return refuse(c, ...refusal)
-  const lease = await checkAccess(c, pass.subject, credentials.token, RIGHT_OF[capability])
-  if (typeof lease === 'string') return refuse(c, 403, 'not-allowed', lease)
-  c.set('lease', lease)
-  return pass
+  const pass = await checkPass(hash, ring, shown, terms, Date.now())
+  if (typeof pass === 'string') return passRefusal(passCode(pass))
+  if ((pass.capabilities & CAPABILITY[CAPABILITY_OF[right]]) === 0) return passRefusal('pass-foreign')
+  return { pass, token }
 }

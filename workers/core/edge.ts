@@ -3,14 +3,11 @@
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
-import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/names.ts'
-import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
-import { accessMode } from './access/authorization.ts'
-import { refuseUnlessAdmin } from './admin-token.ts'
-import { requirePass } from './admission.ts'
+import { checkAccess } from './access/route-access.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
 import { measure, shedLoad } from './metrics/middleware.ts'
@@ -20,8 +17,9 @@ import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
 import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
-import { networkName, peerId, type Schema } from './schema.ts'
+import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
+import { checkParameters } from './validation.ts'
 
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
 const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
@@ -74,7 +72,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   for (const feature of features)
     for (const [at, route] of Object.entries<Route>(feature.routes ?? {})) {
       const [method = '', path = ''] = at.split(' ')
-      app.on(method, path, async (c) => (await checkRoute(c, route, feature)) ?? route.handler(c))
+      app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
     }
   for (const [path, methods] of methodsByPath(routes))
     app.all(path, (c) =>
@@ -133,52 +131,16 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
   })
 }
 
-async function checkRoute(c: EdgeContext, route: Route, feature: EdgeFeature): Promise<Response | undefined> {
-  const isPublic = accessMode(c) === 'open' || 101 in route.answers
-  const { path = {}, query = {}, access = isPublic ? undefined : feature.access } = route
-  for (const [name, schema] of Object.entries(path))
-    if (schema === peerId && !isPeerId(c.req.param(name) ?? ''))
-      return refuse(c, 400, 'bad-name', `invalid ${name}; it must be a PeerId`)
-  if (query.network === networkName) {
-    const network = c.req.query('network') ?? DEFAULT_NETWORK
-    if (!isNetworkName(network))
-      return refuse(
-        c,
-        400,
-        'bad-name',
-        'invalid network name; use letters, digits and . _ ~ : @ - and begin with a letter or digit',
-      )
-    c.set('network', network)
-  }
-  if (access === 'admin' || access === 'viewer') {
-    const isOpen = access === 'viewer' && c.get('settings').NETWORK_VIEW === 'open'
-    const refused = isOpen ? undefined : await refuseUnlessAdmin(c)
-    if (refused !== undefined) return refused
-  } else if (access !== undefined) {
-    const pass = await requirePass(c, access)
-    if (pass instanceof Response) return pass
-    c.set('pass', pass)
-  }
-  for (const [name, schema] of Object.entries(query)) {
-    const given = c.req.query(name)
-    if (given === undefined || schema === networkName) continue
-    const expected = expectedOf(schema, given)
-    if (expected !== undefined) return refuse(c, 400, 'malformed', `${name} must be ${expected}`)
-  }
-  return undefined
-}
-
-/** Returns a description of the valid values, or undefined if the parameter is valid. */
-function expectedOf(schema: Schema, given: string): string | undefined {
-  if (schema.type === 'integer') {
-    const { minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = schema as {
-      minimum?: number
-      maximum?: number
-    }
-    const value = given === '' ? Number.NaN : Number(given)
-    if (Number.isInteger(value) && value >= minimum && value <= maximum) return undefined
-    return `a whole number from ${minimum} to ${maximum}`
-  }
-  const words = (schema.const === undefined ? schema.enum : [schema.const]) as readonly string[] | undefined
-  return words === undefined || words.includes(given) ? undefined : words.join(' or ')
+/** Checks a request against the declaration of its route. */
+async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
+  const invalid = checkParameters(c, route)
+  if (invalid !== undefined) return invalid
+  if (101 in route.answers && !(200 in route.answers) && !isUpgrade(c.req.raw))
+    return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
+      headers: { Upgrade: 'websocket' },
+    })
+  const network =
+    route.query?.network === networkName ? (c.req.query('network') ?? DEFAULT_NETWORK) : route.network?.(c)
+  if (network !== undefined) c.set('network', network)
+  return checkAccess(c, route)
 }

@@ -27,6 +27,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       'GET /health': healthRoute([{ name: 'core', objects }, ...others]),
       'GET /openapi.json': {
         summary: 'This document',
+        access: 'public',
         answers: { 200: json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
         handler: (c) => {
           text ??= JSON.stringify(openApiDocument([core, ...others]))

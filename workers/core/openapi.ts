@@ -35,6 +35,7 @@ const PASS_ERRORS: Codes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed'],
 }
+const COMPAT_ERRORS: Codes = { 403: ['blacklisted', 'not-allowed'] }
 const NAME_ERRORS: Codes = { 400: ['bad-name'] }
 
 const SECURITY = {
@@ -109,7 +110,7 @@ function operationOf(at: string, tag: string, route: Route): Json {
     answers,
     errors = {},
   } = route
-  const isAdmin = access === 'admin' || access === 'viewer'
+  const { security, errors: accessErrors } = describeAccess(access)
   const parameters = [
     ...Object.entries(path).map(([name, schema]) => ({
       ...parameterOf(name, schema, 'path'),
@@ -121,21 +122,29 @@ function operationOf(at: string, tag: string, route: Route): Json {
   const codes = [
     errors,
     COMMON_ERRORS,
-    'network' in query ? NAME_ERRORS : {},
-    access === undefined ? {} : isAdmin ? ADMIN_ERRORS : PASS_ERRORS,
+    'network' in query || 'path' in route ? NAME_ERRORS : {},
+    accessErrors,
   ]
   return {
     operationId: operationId(at),
     tags: [tag],
     summary,
     ...(description !== undefined && { description }),
-    security: access === undefined ? [] : [{ [isAdmin ? 'admin' : 'pass']: [] }],
+    security,
     ...(parameters.length > 0 && { parameters }),
     ...(body !== undefined && {
       requestBody: { description: body.description, required: true, content: contentOf(body) },
     }),
     responses: responsesOf(answers, codes),
   }
+}
+
+function describeAccess(access: Route['access']): { security: readonly Json[]; errors: Codes } {
+  if (access === 'public') return { security: [], errors: {} }
+  if (typeof access === 'string') return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
+  if ('compatRoom' in access) return { security: [], errors: COMPAT_ERRORS }
+  // An empty requirement means that the pass is optional.
+  return { security: [{ pass: [] }, ...(access.anonymous ? [{}] : [])], errors: PASS_ERRORS }
 }
 
 /** Returns `getRoomsRoom` for `GET /v1/rooms/:room`. */

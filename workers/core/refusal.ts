@@ -28,6 +28,8 @@ export type ErrorStatus =
 export interface RefusalOptions {
   readonly retryAfterMs?: number
   readonly headers?: Readonly<Record<string, string>>
+  /** Follows the code in the close reason of a Waypost socket. */
+  readonly detail?: string
 }
 
 export type HttpRefusal = readonly [
@@ -40,6 +42,8 @@ export type HttpRefusal = readonly [
 /** The codes that sockets get instead of codes that only HTTP has. */
 const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'bad-name': 'bad-request',
+  // On a socket, `malformed` is about a frame, and is not fatal.
+  malformed: 'bad-request',
   'method-not-allowed': 'bad-request',
   'not-found': 'bad-request',
   overloaded: 'edge-busy',
@@ -64,11 +68,11 @@ export function setSocketRefusal(request: Request, how: SocketRefusal): void {
 }
 
 export function refuse(c: Context, ...[status, code, message, options = {}]: HttpRefusal): Response {
-  const { retryAfterMs = 0, headers = {} } = options
+  const { retryAfterMs = 0, headers = {}, detail } = options
   const how = socketRefusals.get(c.req.raw)
   if (isUpgrade(c.req.raw) && how !== 'status') {
-    const known = code in REFUSAL ? (code as RefusalCode) : (SOCKET_CODES[code] ?? 'internal')
-    return refuseUpgrade(c.req.raw, known, retryAfterMs, how && message)
+    const known = SOCKET_CODES[code] ?? (code in REFUSAL ? (code as RefusalCode) : 'internal')
+    return refuseUpgrade(c.req.raw, known, retryAfterMs, how ? message : detail)
   }
   counters.refusals.add(`code="${code}",over="http"`)
   if (retryAfterMs === 0) return c.json({ error: { code, message } }, status, headers)

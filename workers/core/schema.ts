@@ -1,6 +1,7 @@
 // Schemas of request parameters and bodies. A schema is a plain JSON Schema, as OpenAPI 3.1 takes it, and carries its TypeScript type.
-// Making one costs nothing when the Worker starts. Tests hold each answer of the edge to its schema.
+// Making one costs nothing when the Worker starts. validation.ts holds requests to their schemas, and tests do that for answers.
 
+import { PEER_ID_FORM } from '../../protocol/core/peer-id.ts'
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
 
@@ -41,7 +42,10 @@ export const nullable = <T>(schema: Schema<T>): Schema<T | null> => {
   const { description, ...rest } = schema
   return { anyOf: [rest, { type: 'null' }], ...(description !== undefined && { description }) }
 }
-export const list = <T>(items: Schema<T>): Schema<readonly T[]> => ({ type: 'array', items })
+export const list = <T>(
+  items: Schema<T>,
+  limits: { readonly minItems?: number; readonly maxItems?: number } = {},
+): Schema<readonly T[]> => ({ type: 'array', items, ...limits })
 export const record = <T>(values: Schema<T>): Schema<Readonly<Record<string, T>>> => ({
   type: 'object',
   additionalProperties: values,
@@ -56,8 +60,9 @@ export const oneOf = <const Word extends string>(words: readonly Word[]): Schema
 export const only = <const Value extends string | true | false>(value: Value): Schema<Value> => ({
   const: value,
 })
+/** `$comment` says in words what the pattern allows. It completes the error "… must be". */
 export const text = (
-  limits: { readonly pattern?: string; readonly maxLength?: number } = {},
+  limits: { readonly pattern?: string; readonly maxLength?: number; readonly $comment?: string } = {},
 ): Schema<string> => ({
   type: 'string',
   ...limits,
@@ -74,10 +79,20 @@ export const decimal: Schema<number> = { type: 'number', minimum: 0 }
 /** A time since 1970, or a duration. */
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
-export const networkName = text({ pattern: '^[A-Za-z0-9][A-Za-z0-9._~:@-]*$', maxLength: NAME_LENGTH_MAX })
+export const networkName = text({
+  pattern: '^[A-Za-z0-9][A-Za-z0-9._~:@-]*$',
+  maxLength: NAME_LENGTH_MAX,
+  $comment: 'a name of letters, digits and . _ ~ : @ - that begins with a letter or digit',
+})
+/** Allows the same names as `isRoomName`. */
+export const roomName = text({
+  pattern: '^(?!\\.\\.?$)[^\\p{Cc}\\p{Cs}]+$',
+  maxLength: NAME_LENGTH_MAX,
+  $comment: 'a name on one line',
+})
 export const peerId = described(
   'A PeerId: the multihash of a public key, in base32',
-  text({ pattern: '^b[a-z2-7]+$' }),
+  text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }),
 )
 export const priority = oneOf(PRIORITIES)
 export const perPriority = <T>(schema: Schema<T>) =>

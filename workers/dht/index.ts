@@ -8,7 +8,6 @@ import { dhtRoutes } from './routes.ts'
 
 export const dht: EdgeFeature = {
   name: 'dht',
-  access: 'records',
   objects: { SHARDS: 'DhtShard' },
   settings: { ...SHARD_SETTINGS, ...SITE_SETTINGS },
   routes: dhtRoutes,

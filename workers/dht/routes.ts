@@ -70,7 +70,7 @@ const limit = (most: number) =>
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
 const WRITE: Pick<Route, 'access' | 'answers' | 'errors'> = {
-  access: 'records',
+  access: { right: 'dht' },
   answers: { 200: json('It was stored before', Stored), 201: json('It is stored', Stored) },
   errors: {
     400: ['bad-name', 'malformed'],
@@ -100,6 +100,7 @@ export const dhtRoutes: Routes = {
   },
   'GET /v1/dht/records/:key': {
     summary: 'Get what is stored under a key',
+    access: { right: 'dht', anonymous: true },
     path: { key },
     query: { network, of: described('Which, if there are both', oneOf(['signed', 'value'])) },
     headers: { 'If-None-Match': described('The ETag of the copy that the client has', text()) },
@@ -115,6 +116,7 @@ export const dhtRoutes: Routes = {
   },
   'GET /v1/dht/peers/:target': {
     summary: 'Find the announced peers that are closest to a key',
+    access: { right: 'dht', anonymous: true },
     path: { target: key },
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
     answers: { 200: json('The closest first', ClosestPeers) },
@@ -138,6 +140,7 @@ export const dhtRoutes: Routes = {
   },
   'GET /v1/dht/providers/:key': {
     summary: 'Find the providers of a key',
+    access: { right: 'dht', anonymous: true },
     path: { key },
     query: {
       network,

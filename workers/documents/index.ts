@@ -1,9 +1,7 @@
 // Shared documents: opens the socket of a document's log, and says which documents have changed.
 
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
-import { CAPABILITY, checkPass } from '../../protocol/core/crypto/admission/pass.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -17,13 +15,11 @@ import {
   DOCUMENT_IDLE_MS,
   SYNC_DOCUMENTS_MAX,
 } from '../../protocol/documents/limits.ts'
-import { leaseRoute, splitCredentials } from '../core/access/authorization.ts'
-import { passCode, type Refused, refusalOnSocket } from '../core/admission.ts'
-import { passCheck } from '../core/admission-context.ts'
+import { leaseRoute } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader } from '../core/middleware/client-address.ts'
 import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
-import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
+import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { bytes, described, flag, json, list, networkName, text } from '../core/schema.ts'
@@ -48,6 +44,7 @@ export const documents: EdgeFeature = {
   routes: {
     'GET /v1/documents/:id': {
       summary: 'Open the socket of a shared document',
+      access: { right: 'join' },
       description: 'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       priority: 'high',
       path,
@@ -59,13 +56,13 @@ export const documents: EdgeFeature = {
     'POST /v1/documents/sync': {
       summary: 'Find out which shared documents have changed',
       priority: 'low',
-      access: 'rooms',
+      access: { right: 'join' },
       query,
       body: bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
       answers: { 200: json('For each document: true if the caller should open its socket', list(flag)) },
       handler: findNews,
     },
-    'POST /v1/documents/:id/lease': leaseRoute({ access: 'rooms', path, query }, logOf),
+    'POST /v1/documents/:id/lease': leaseRoute({ access: { right: 'join' }, path, query }, logOf),
   },
 }
 
@@ -88,13 +85,6 @@ async function findNews(c: EdgeContext): Promise<Response> {
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {
-  if (!isUpgrade(c.req.raw))
-    return refuse(c, 426, 'upgrade-required', 'a document is a WebSocket', {
-      headers: { Upgrade: 'websocket' },
-    })
-  const refusal = await refusalOf(c)
-  if (refusal !== undefined)
-    return refuseUpgrade(c.req.raw, refusal.code, refusal.retryAfterMs, refusal.detail)
   const read = (c.req.header('Sec-WebSocket-Protocol') ?? '')
     .split(',')
     .map((each) => each.trim())
@@ -111,15 +101,4 @@ async function openLog(c: EdgeContext): Promise<Response> {
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   }
   return logOf(c).fetch(new Request(c.req.url, { headers }))
-}
-
-async function refusalOf(c: EdgeContext): Promise<Omit<Refused, 'admitted'> | undefined> {
-  const offered = c.req.header('Sec-WebSocket-Protocol') ?? ''
-  if (!offersWaypost(offered)) return { code: 'version-mismatch' }
-  const { hash, ring } = await passCheck(c.env)
-  const shown = splitCredentials(offeredPass(offered) ?? '')
-  const pass = await checkPass(hash, ring, shown.pass, { network: c.get('network') }, Date.now())
-  if (typeof pass === 'string') return { code: passCode(pass) }
-  if ((pass.capabilities & CAPABILITY.rooms) === 0) return { code: 'pass-foreign' }
-  return refusalOnSocket(c, pass.subject, 'join')
 }

@@ -22,6 +22,7 @@ export const drain: EdgeFeature = {
   routes: {
     'GET /v1/drain': {
       summary: 'Should clients use another edge?',
+      access: 'public',
       priority: 'high',
       answers,
       handler: (c) => (isCached() ? answer(c) : ask(c, 'leaveInMs')),

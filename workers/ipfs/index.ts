@@ -38,10 +38,10 @@ const name = described('The name of an IPNS record: the CID of a libp2p key', te
 
 export const ipfs: EdgeFeature = {
   name: 'ipfs',
-  access: 'records',
   routes: {
     'GET /routing/v1/providers/:cid': {
       summary: 'Find the providers of a CID',
+      access: { right: 'dht', anonymous: true },
       path: { cid: described('A CID', text()) },
       query: filters,
       answers: { 200: peers('Providers') },
@@ -50,6 +50,7 @@ export const ipfs: EdgeFeature = {
     },
     'GET /routing/v1/peers/:peer': {
       summary: 'Find the addresses of a peer',
+      access: { right: 'dht', anonymous: true },
       path: { peer: described('A PeerId, as a CID or in base58', text()) },
       query: filters,
       answers: { 200: peers('Peers') },
@@ -58,6 +59,7 @@ export const ipfs: EdgeFeature = {
     },
     'GET /routing/v1/dht/closest/peers/:key': {
       summary: 'Find the announced peers that are closest to a key',
+      access: { right: 'dht', anonymous: true },
       path: { key },
       query: filters,
       answers: { 200: peers('Peers') },
@@ -66,6 +68,7 @@ export const ipfs: EdgeFeature = {
     },
     'GET /routing/v1/ipns/:name': {
       summary: 'Resolve an IPNS name',
+      access: { right: 'dht', anonymous: true },
       path: { name },
       query,
       answers: { 200: bytes('The record', IPNS_TYPE) },
@@ -74,6 +77,7 @@ export const ipfs: EdgeFeature = {
     },
     'PUT /routing/v1/ipns/:name': {
       summary: 'Publish an IPNS name',
+      access: { right: 'dht', anonymous: true },
       path: { name },
       query,
       body: bytes('The record', IPNS_TYPE),

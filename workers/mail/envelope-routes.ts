@@ -30,10 +30,10 @@ import {
 } from '../core/schema.ts'
 import {
   deviceMailbox,
-  mailboxOf,
   mailboxQuery,
+  OWNER,
   refuseUnknownDevice,
-  refuseUnlessOwner,
+  SENDER,
   stampAudience,
 } from './admission.ts'
 import { senderAddress } from './sender.ts'
@@ -63,6 +63,7 @@ const path = { id: peerId }
 export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
     summary: 'Put an envelope into a mailbox',
+    access: SENDER,
     path,
     query: mailboxQuery,
     body: bytes('Priority, time to live, proof and envelope (protocol/core/wire/WIRE.md)'),
@@ -79,7 +80,7 @@ export const envelopeRoutes: Routes = {
   },
   'GET /v1/mailboxes/:id/messages': {
     summary: 'Read the envelopes of a mailbox. This deletes none',
-    access: 'mail',
+    access: OWNER,
     path,
     query: {
       ...mailboxQuery,
@@ -94,7 +95,7 @@ export const envelopeRoutes: Routes = {
     summary: 'Delete envelopes',
     // Deleting frees space in the mailbox.
     priority: 'critical',
-    access: 'mail',
+    access: OWNER,
     path: {
       ...path,
       ids: described(
@@ -157,10 +158,6 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
 }
 
 async function readEnvelopes(c: EdgeContext): Promise<Response> {
-  const mailbox = mailboxOf(c)
-  const refused = refuseUnlessOwner(c, mailbox)
-  if (refused !== undefined) return refused
-
   const cursor = c.req.query('cursor')
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
   const stub = await deviceMailbox(c)
@@ -185,10 +182,6 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
 }
 
 async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
-  const mailbox = mailboxOf(c)
-  const refused = refuseUnlessOwner(c, mailbox)
-  if (refused !== undefined) return refused
-
   const ids = (c.req.param('ids') ?? '').split(',').map(bytesOf)
   if (ids.length > MAILBOX_ACK_IDS_MAX)
     return refuse(

@@ -6,11 +6,10 @@ import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
 
 export type { MailboxStub } from './admission.ts'
-export { mailboxQuery, ownMailbox } from './admission.ts'
+export { mailboxQuery, OWNER, ownMailbox } from './admission.ts'
 
 export const mail: EdgeFeature = {
   name: 'mail',
-  access: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
   settings: MAILBOX_SETTINGS,
   routes: { ...mailboxRoutes, ...envelopeRoutes },

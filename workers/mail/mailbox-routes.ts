@@ -3,10 +3,11 @@
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
+import { GRANT_HEADER, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
 import { KIB } from '../../protocol/core/units.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import {
   joinBundle,
@@ -14,18 +15,18 @@ import {
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import { encodeMail } from '../../protocol/mail/frames.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { AccessRules, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
-import { AUDIENCE_HEADER, HELLO_HEADER } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import { AUDIENCE_HEADER, HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
-import { refusalOnSocket } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressHeader, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-buckets.ts'
-import { type HttpRefusal, isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
+import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { isJson, isOctets, objectIn, readAtMost } from '../core/request-body.ts'
 import {
   base64url,
@@ -44,13 +45,13 @@ import {
   text,
 } from '../core/schema.ts'
 import {
-  admitSocket,
   deviceMailbox,
   mailboxOf,
   mailboxQuery,
+  OWNER,
   refuseUnknownDevice,
-  refuseUnlessOwner,
   registerDevice,
+  SENDER,
   stampAudience,
 } from './admission.ts'
 import { prekeyDrawOf } from './sender.ts'
@@ -85,6 +86,7 @@ const query = mailboxQuery
 export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id': {
     summary: 'Open the socket of a mailbox, as its owner or a sender',
+    access: { ...OWNER, anonymous: (c) => helloOf(c) === 'none' },
     priority: 'high',
     path,
     query,
@@ -92,9 +94,10 @@ export const mailboxRoutes: Routes = {
     errors: { 426: ['upgrade-required'] },
     handler: openMailbox,
   },
-  'POST /v1/mailboxes/:id/lease': leaseRoute({ access: 'mail', path, query }, deviceMailbox),
+  'POST /v1/mailboxes/:id/lease': leaseRoute({ access: OWNER, path, query }, deviceMailbox),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",
+    access: SENDER,
     priority: 'normal',
     path,
     query: { network: networkName },
@@ -103,7 +106,7 @@ export const mailboxRoutes: Routes = {
   },
   'PUT /v1/mailboxes/:id/prekeys': {
     summary: 'Publish prekeys',
-    access: 'mail',
+    access: OWNER,
     path,
     query,
     body: bytes('A publication (protocol/mail/crypto/README.md)'),
@@ -124,6 +127,7 @@ export const mailboxRoutes: Routes = {
   },
   'GET /v1/mailboxes/:id/prekeys': {
     summary: 'Draw prekeys for a first message, and a challenge for its stamp',
+    access: SENDER,
     // Sending a message begins with this request.
     priority: 'normal',
     path,
@@ -141,7 +145,7 @@ export const mailboxRoutes: Routes = {
   },
   'PUT /v1/mailboxes/:id/access': {
     summary: 'Set who may write to the mailbox',
-    access: 'mail',
+    access: OWNER,
     path,
     query,
     body: json('All rules. They replace the old ones', AccessRulesBody),
@@ -155,27 +159,28 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 /** Enough for four keys of 43 characters, and the JSON around them. */
 const ACCESS_BODY_BYTES_MAX = KIB
 
+/** Only owners offer a hello. On a closed edge senders use HTTP, where each request shows its access. */
+const helloOf = (c: EdgeContext) => offeredHello(c.req.header('Sec-WebSocket-Protocol'))
+
 async function openMailbox(c: EdgeContext): Promise<Response> {
-  if (!isUpgrade(c.req.raw))
-    return refuse(c, 426, 'upgrade-required', 'a mailbox is a WebSocket', {
-      headers: { Upgrade: 'websocket' },
-    })
-  const mailbox = mailboxOf(c)
-  const admitted = await admitSocket(c, mailbox)
-  if (typeof admitted === 'string') return refuseUpgrade(c.req.raw, admitted)
-  const refusal = HELLO_HEADER in admitted ? await refusalOnSocket(c, mailbox.id, 'mail') : undefined
-  if (refusal !== undefined)
-    return refuseUpgrade(c.req.raw, refusal.code, refusal.retryAfterMs, refusal.detail)
+  const hello = helloOf(c)
+  if (hello === 'malformed') return refuseUpgrade(c.req.raw, 'bad-request')
+  const isOwner = hello !== 'none'
+  if (isOwner ? hello.version !== WIRE_VERSION : !offersWaypost(c.req.header('Sec-WebSocket-Protocol')))
+    return refuseUpgrade(c.req.raw, 'version-mismatch')
   const headers = new Headers({
     Upgrade: 'websocket',
-    ...admitted,
+    ...(isOwner && {
+      [HELLO_HEADER]: toBase64url(encodeMail(hello)),
+      [GRANT_HEADER]: toBase64url(c.get('pass').grant),
+    }),
     ...leaseHeader(c.get('lease')),
     ...(await addressHeader(c.req.raw, c.env)),
     [AUDIENCE_HEADER]: toBase64url(await stampAudience(c)),
     // The mailbox does not get the other offered subprotocols, because one of them is the pass.
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   })
-  const stub = await (HELLO_HEADER in admitted ? registerDevice(c) : deviceMailbox(c))
+  const stub = await (isOwner ? registerDevice(c) : deviceMailbox(c))
   if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   return stub.fetch(new Request(c.req.url, { headers }))
 }
@@ -198,15 +203,12 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
 }
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
-  const mailbox = mailboxOf(c)
-  const refused = refuseUnlessOwner(c, mailbox)
-  if (refused !== undefined) return refused
   if (!isOctets(c.req.raw))
     return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/octet-stream')
   const body = await readAtMost(c.req.raw, PUBLICATION_BYTES_MAX)
   if (body === undefined)
     return refuse(c, 413, 'too-large', `the body must have at most ${PUBLICATION_BYTES_MAX} bytes`)
-  const wrong = await verifyPublication(await admissionContext(c.env), body, mailbox.id, Date.now())
+  const wrong = await verifyPublication(await admissionContext(c.env), body, mailboxOf(c).id, Date.now())
   if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
@@ -242,9 +244,6 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
-  const mailbox = mailboxOf(c)
-  const refused = refuseUnlessOwner(c, mailbox)
-  if (refused !== undefined) return refused
   if (!isJson(c.req.raw))
     return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/json')
   const body = await readAtMost(c.req.raw, ACCESS_BODY_BYTES_MAX)

@@ -19,7 +19,7 @@ export const attemptRoutes: Routes = {
   'POST /v1/attempts': {
     summary: 'Report how a direct attempt ended',
     priority: 'low',
-    access: 'rooms',
+    access: { right: 'join' },
     query: { network: networkName },
     body: json(
       "The caller's NAT, the peer, and whether the connection opened",

@@ -32,6 +32,7 @@ Callers that see only totals get \`health\` and \`refusals\`. A stream counts as
 export const eventRoutes: Routes = {
   'GET /network/events': {
     summary: 'Follow the changes of a network as server-sent events',
+    access: 'public',
     description: EVENTS,
     query: { network: networkName },
     answers: { 200: { description: 'The stream', content: { 'text/event-stream': text() } } },

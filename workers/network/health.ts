@@ -126,12 +126,14 @@ const QueueStats = object(
 export const healthRoutes: Routes = {
   'GET /network/health': {
     summary: 'How a network does now, and did in the last hour',
+    access: 'public',
     query: { network: networkName },
     answers: { 200: json('As all its registries together know it', Health) },
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
     summary: 'What waits in all mailboxes of a network, and what became of the rest',
+    access: 'public',
     query: { network: networkName },
     answers: { 200: json('The sum of all mailboxes', QueueStats) },
     handler: queueStats,

@@ -102,6 +102,7 @@ const Peer = object(
 export const topologyRoutes: Routes = {
   'GET /network/topology': {
     summary: 'Peers, rooms and links of a network, up to a limit',
+    access: 'public',
     description: WHO_SEES,
     query: {
       network: networkName,

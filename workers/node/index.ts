@@ -10,6 +10,7 @@ export const node: EdgeFeature = {
   routes: {
     'GET /v1/address': {
       summary: 'From which address does this request come?',
+      access: 'public',
       answers: { 200: json("The caller's public address", ADDRESS) },
       handler: (c) =>
         c.json({ address: c.req.header('CF-Connecting-IP') }, 200, { 'Cache-Control': 'no-store' }),

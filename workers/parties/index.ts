@@ -3,15 +3,14 @@
 
 import { userJson } from '../../protocol/core/access/access.ts'
 import { setCompatClient } from '../../protocol/core/compat/client.ts'
-import { DEFAULT_NETWORK, isRoomName } from '../../protocol/core/names.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
 import { oneOf } from '../../protocol/core/settings/setting-types.ts'
-import { type AdmittedClient, admitCompatClient } from '../core/access/compat-clients.ts'
+import type { AdmittedClient } from '../core/access/compat-clients.ts'
 import type { EdgeContext, EdgeFeature, Route, Routes } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../core/refusal.ts'
 import { type CompatObjects, refuseIfFull, refuseIfOff } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
-import { described, text } from '../core/schema.ts'
+import { described, roomName, text } from '../core/schema.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'
@@ -30,8 +29,10 @@ function partyRoutes(bindings: readonly string[]): Routes {
   const bindingOf = new Map(bindings.map((binding) => [serverNameOf(binding), binding]))
   const route: Route = {
     summary: "Reach a room of the application's partyserver class",
+    access: { compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}` },
+    network: () => DEFAULT_NETWORK,
     priority: 'normal',
-    path: { server: described('The binding of the class, in kebab case', text()), room: text() },
+    path: { server: described('The binding of the class, in kebab case', text()), room: roomName },
     query: { token: described('On a closed edge: an access token', text()) },
     answers: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['forbidden', 'not-allowed', 'blacklisted'], 404: ['not-found'] },
@@ -49,8 +50,11 @@ function serverNameOf(binding: string): string {
   return words.toLowerCase().replaceAll('_', '-')
 }
 
+/** partyserver names an object by the undecoded segment. The same name finds the data that it has stored. */
+const objectNameOf = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
+
 async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string>): Promise<Response> {
-  const { server = '', room = '' } = c.req.param()
+  const { server = '' } = c.req.param()
   const binding = bindingOf.get(server)
   if (binding === undefined)
     return refuse(
@@ -59,22 +63,12 @@ async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string
       'not-found',
       `unknown party; set the option party to ${[...bindingOf.keys()].join(' or ')}`,
     )
-  if (!isRoomName(room))
-    return refuse(
-      c,
-      400,
-      'bad-name',
-      `invalid room name; use up to ${NAME_LENGTH_MAX} characters on one line`,
-    )
   const objects = Reflect.get(c.env, binding) as CompatObjects | undefined
   if (objects === undefined)
     throw new Misconfigured(`add the Durable Object binding ${binding} to your wrangler configuration`)
-  c.set('network', DEFAULT_NETWORK)
-  // partyserver names an object by the undecoded segment. The same name finds the data that it has stored.
-  const name = new URL(c.req.url).pathname.split('/')[3] ?? ''
-  const admitted = await admitCompatClient(c, `parties/${server}/${name}`)
-  if (admitted instanceof Response) return admitted
-  const answer = await objects.getByName(name).fetch(partyRequest(c.req.raw, server, admitted))
+  const answer = await objects
+    .getByName(objectNameOf(c))
+    .fetch(partyRequest(c.req.raw, server, c.get('compat')))
   return isUpgrade(c.req.raw) ? refuseIfFull(c, answer) : answer
 }
 

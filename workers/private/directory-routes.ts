@@ -59,6 +59,7 @@ export function directoryOf(c: EdgeContext) {
 export const directoryRoutes: Routes = {
   'GET /v1/private/hops': {
     summary: 'List the hops of private routes',
+    access: { right: 'mail', anonymous: true },
     priority: 'normal',
     query: {
       network: networkName,
@@ -75,7 +76,7 @@ export const directoryRoutes: Routes = {
   },
   'POST /v1/private/hops': {
     summary: 'List the caller as a hop, or renew its entry',
-    access: 'mail',
+    access: { right: 'mail' },
     query: { network: networkName },
     body: json(
       'Without `layer`, the edge chooses one',

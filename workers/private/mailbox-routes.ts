@@ -53,7 +53,7 @@ const Page = object({ envelopes: list(object({ id: base64url, envelope: base64ur
 export const privateMailRoutes: Routes = {
   'POST /v1/private/mailbox': {
     summary: "Open and read the caller's mailbox for private messages",
-    access: 'mail',
+    access: { right: 'mail' },
     query: { network: networkName },
     body: json('What to do', Visit),
     answers: { 200: json('The envelopes after the cursor', Page) },
@@ -62,7 +62,7 @@ export const privateMailRoutes: Routes = {
   },
   'POST /v1/private/mailboxes/:id': {
     summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
-    access: 'mail',
+    access: { right: 'mail' },
     path: { id: peerId },
     query: { network: networkName },
     body: bytes('Priority, time to live, access proof and an envelope of 16 KiB'),

@@ -8,9 +8,9 @@ import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { objectIn, readAtMost } from '../core/request-body.ts'
 import { base64url, json, object, peerId, text } from '../core/schema.ts'
-import { mailboxQuery, ownMailbox } from '../mail/index.ts'
+import { mailboxQuery, OWNER, ownMailbox } from '../mail/index.ts'
 
-const ofOwner = { access: 'mail', path: { id: peerId }, query: mailboxQuery } as const
+const ofOwner = { access: OWNER, path: { id: peerId }, query: mailboxQuery } as const
 
 export const push: EdgeFeature = {
   name: 'push',
@@ -18,6 +18,7 @@ export const push: EdgeFeature = {
   routes: {
     'GET /v1/push': {
       summary: 'The key with which this edge signs pushes',
+      access: 'public',
       answers: { 200: json("A browser's `applicationServerKey`", object({ key: base64url })) },
       errors: { 501: ['push-off'] },
       handler: publicKey,

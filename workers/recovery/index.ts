@@ -90,7 +90,7 @@ export const recovery: EdgeFeature = {
 /** The calls pass no circuit breaker, because a restart fails them on purpose. Each takes a new stub, because a restart breaks the old one. */
 function objectRoute(
   handle: (c: EdgeContext, ask: Ask) => Promise<Response>,
-  route: Omit<Route, 'handler'>,
+  route: Omit<Route, 'handler' | 'access'>,
 ): Route {
   const handler = async (c: EdgeContext) => {
     const { binding = '', name = '' } = c.req.query()

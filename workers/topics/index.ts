@@ -1,9 +1,7 @@
 // Topics: admits a subscriber as a room would, and finds the relay object that has room for it.
 
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
-import { isReservedName, isRoomName } from '../../protocol/core/names.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -18,13 +16,11 @@ import {
 import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import type { Newcomer, Redirect } from '../../protocol/topics/relay/types.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
-import { admitToRoom } from '../core/admission.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader } from '../core/middleware/client-address.ts'
-import { isUpgrade, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
-import { described, networkName, text } from '../core/schema.ts'
+import { described, networkName, roomName, text } from '../core/schema.ts'
 import { topicListRoute } from './topic-list.ts'
 
 interface Bindings extends Env {
@@ -33,7 +29,11 @@ interface Bindings extends Env {
 
 /** The parameter is called `room`, because an `Access` lists topics among its rooms. */
 const path = {
-  room: described('The name of the topic: any text on one line', text({ maxLength: NAME_LENGTH_MAX })),
+  room: described('The name of the topic: any text on one line', {
+    ...roomName,
+    pattern: `^(?!waypost/)${roomName.pattern}`,
+    $comment: 'a name on one line that does not begin with waypost/',
+  }),
 }
 const query = {
   network: networkName,
@@ -47,6 +47,7 @@ export const topics: EdgeFeature = {
   routes: {
     'GET /v1/topics/:room': {
       summary: 'Subscribe to a topic over a WebSocket',
+      access: { right: 'join' },
       description:
         'Join and pass are subprotocols, as for a room. The frames are in protocol/topics/frames.ts.',
       priority: 'high',
@@ -56,10 +57,9 @@ export const topics: EdgeFeature = {
       errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
       handler: subscribe,
     },
-    'POST /v1/topics/:room/lease': leaseRoute({ access: 'rooms', path, query }, (c) => {
-      const topic = topicOf(c)
+    'POST /v1/topics/:room/lease': leaseRoute({ access: { right: 'join' }, path, query }, (c) => {
       const [node = ''] = (c.req.query('lease') ?? '').split(':')
-      return topic !== undefined && isNode(node) ? relayOf(c, topic, node) : undefined
+      return isNode(node) ? relayOf(c, topicOf(c), node) : undefined
     }),
     'GET /network/topics': topicListRoute,
   },
@@ -71,10 +71,8 @@ const LAST_NODES_MAX = 1_000
 /** After this time a newcomer begins at the root again, and fills places that have become free. */
 const LAST_NODE_MS = 5_000
 
-function topicOf(c: EdgeContext): TopicAddress | undefined {
-  const name = c.req.param('room') ?? ''
-  if (!isRoomName(name) || isReservedName(name)) return undefined
-  return { network: c.get('network'), name, tag: c.req.query('tag') ?? '' }
+function topicOf(c: EdgeContext): TopicAddress {
+  return { network: c.get('network'), name: c.req.param('room') ?? '', tag: c.req.query('tag') ?? '' }
 }
 
 function relayOf(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
@@ -85,26 +83,13 @@ function relayOf(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
   )
 }
 
-async function subscribe(c: EdgeContext): Promise<Response> {
-  const topic = topicOf(c)
-  if (topic === undefined)
-    return refuse(
-      c,
-      400,
-      'bad-name',
-      `invalid topic name; use up to ${NAME_LENGTH_MAX} characters on one line, not waypost/…`,
-    )
-  if (!isUpgrade(c.req.raw))
-    return refuse(c, 426, 'upgrade-required', 'a topic is a WebSocket', { headers: { Upgrade: 'websocket' } })
-  const admission = await admitToRoom(c, topic.name)
-  if (!admission.admitted)
-    return refuseUpgrade(c.req.raw, admission.code, admission.retryAfterMs, admission.detail)
-  const { join, newPass: pass = '' } = admission
-  return joinTree(c, topic, {
+function subscribe(c: EdgeContext): Promise<Response> {
+  const join = c.get('join')
+  return joinTree(c, topicOf(c), {
     peer: peerIdText(join.peer),
     tab: toBase64url(join.session),
     region: regionOf(c.req.raw),
-    pass,
+    pass: c.get('newPass') ?? '',
   })
 }
 

@@ -3,14 +3,8 @@
 import { shardOf } from '../../protocol/core/names.ts'
 import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import { TRACKER_SHARDS } from '../../protocol/tracker/limits.ts'
-import { admitCompatClient } from '../core/access/compat-clients.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
-import {
-  type CompatObjects,
-  passSocket,
-  refuseIfOff,
-  refuseUnlessUpgrade,
-} from '../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
@@ -33,25 +27,24 @@ export const tracker: EdgeFeature = {
   routes: {
     'GET /compat/tracker': {
       summary: 'Open the WebSocket of a WebTorrent tracker',
+      access: { compatRoom: () => 'compat/tracker' },
       priority: 'high',
       query: { network: networkName, token: described('On a closed edge: an access token', text()) },
       answers: { 101: SOCKET },
       errors: { 403: ['forbidden'], 426: ['upgrade-required'] },
       socketRefusal: 'close',
-      handler: (c) => refuseIfOff(c, 'COMPAT_TRACKER') ?? refuseUnlessUpgrade(c) ?? openSocket(c),
+      handler: (c) => refuseIfOff(c, 'COMPAT_TRACKER') ?? openSocket(c),
     },
   },
 }
 
 async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
-  const admitted = await admitCompatClient(c, 'compat/tracker')
-  if (admitted instanceof Response) return admitted
-  const { client } = admitted
+  const { client } = c.get('compat')
   // All sockets of an address go to one object, which can then limit their number.
   const shard = shardOf(
     client.address ?? crypto.randomUUID(),
     TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS),
   )
-  return passSocket(c, env.TRACKERS, `${shard}`, client)
+  return passSocket(c, env.TRACKERS, `${shard}`)
 }

@@ -2,7 +2,7 @@
 
 import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import type { EdgeFeature, Env } from '../core/feature.ts'
-import { type CompatObjects, openCompatSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
 import { networkName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
@@ -18,6 +18,7 @@ export const yWebrtc: EdgeFeature = {
   routes: {
     'GET /compat/y-webrtc': {
       summary: 'Open the signaling socket of a y-webrtc client',
+      access: { compatRoom: () => 'compat/y-webrtc' },
       priority: 'high',
       query: { network: networkName, token: text() },
       answers: { 101: { description: 'The socket' } },
@@ -26,7 +27,7 @@ export const yWebrtc: EdgeFeature = {
       socketRefusal: 'status',
       handler: (c) =>
         refuseIfOff(c, 'COMPAT_Y_WEBRTC') ??
-        openCompatSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
+        passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },
   },
 }

@@ -38,15 +38,16 @@ export function splitCredentials(shown: string): { readonly pass: string; readon
 }
 
 /** Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's pass must be checked first. */
-export async function checkAccess(
+export async function leaseFor(
   c: EdgeContext,
   subject: Uint8Array,
   token: string | undefined,
   right: Right,
+  room: string | undefined,
 ): Promise<Lease | string | undefined> {
   if (accessMode(c) === 'open') return undefined
   const peer = peerIdText(subject)
-  const need = needOf(c.get('network'), right, c.req.param('room'))
+  const need = needOf(c.get('network'), right, room)
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
   if (need.room === undefined && need.right === 'join') return leaseOf(peer, { rights: access.rights })
@@ -69,7 +70,9 @@ export async function allowedAccess(
   if (!answer) return 'the application refused this user'
   const problem = accessProblem(answer)
   if (problem !== undefined) return `authorize(): ${problem}`
-  const access: Access = { ...signed, ...answer }
+  // A field that the hook leaves undefined keeps the token's value, because a missing list allows everything.
+  const given = Object.entries(answer).filter(([, value]) => value !== undefined)
+  const access: Access = { ...signed, ...Object.fromEntries(given) }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
   return denialOf(access, need, Date.now()) ?? access
 }

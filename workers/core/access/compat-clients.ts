@@ -1,14 +1,14 @@
 // Admits the clients of other libraries. They have no pass and cannot renew a lease, so a closed edge gives their sockets a fixed end.
 // The blacklist knows them by their user, or else by their address (decision 24).
 
-import { type Access, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import type { CompatClient } from '../../../protocol/core/compat/client.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { admitPeer, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-buckets.ts'
-import { refuse } from '../refusal.ts'
+import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, allowedAccess } from './authorization.ts'
 
 /** A revoked user keeps its socket for at most this time. */
@@ -20,21 +20,21 @@ export interface AdmittedClient {
   readonly access: Access | undefined
 }
 
-/** Resolves to the client, or to its refusal. On a closed edge, its token must allow `room`. */
-export async function admitCompatClient(c: EdgeContext, room: string): Promise<AdmittedClient | Response> {
+/** Returns the refusal, or sets `compat`. These clients have no read-only mode, so on a closed edge the user must be allowed to send in `room`. */
+export async function admitCompatClient(c: EdgeContext, room: string): Promise<HttpRefusal | undefined> {
   const access = accessMode(c) === 'open' ? undefined : await accessOf(c, room)
-  if (typeof access === 'string') return refuse(c, 403, 'not-allowed', `${access} (room ${room})`)
+  if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
   const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
-  if (retryAfterMs > 0)
-    return refuse(c, 429, 'rate-limited', 'too many requests from this user', { retryAfterMs })
+  if (retryAfterMs > 0) return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
   const peer = user ?? address
   const refusal = peer && (await admitPeer(c, peer))
-  if (refusal !== undefined) return refuse(c, ...refusal)
+  if (refusal !== undefined) return refusal
   const untilMs = access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
   const client = { untilMs, address: address && toBase64url(address), peer: peer && toBase64url(peer) }
-  return { client, access }
+  c.set('compat', { client, access })
+  return undefined
 }
 
 /** Returns the id that a user of another library's client has on the blacklist. */
@@ -51,5 +51,6 @@ async function accessOf(c: EdgeContext, room: string): Promise<Access | string> 
   if (token !== undefined && token.length > TOKEN_LENGTH_MAX) return 'the token is too long'
   const access = await allowedAccess(c, '', token, { network: c.get('network'), room, right: 'join' })
   if (typeof access === 'string') return access
+  if (isReadOnly(access, room)) return 'the user may only read this room'
   return access.rights?.includes('send') === false ? "the user lacks the right 'send'" : access
 }

@@ -84,6 +84,7 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   const fields = Object.assign({}, FIELDS, ...parts.map((part) => part.fields))
   return {
     summary: 'What a client needs to know of this edge',
+    access: 'public',
     query: Object.assign({ network: networkName }, ...parts.map((part) => part.query)),
     answers: {
       200: json('Versions, limits, ICE servers, and a challenge for a pass', object(fields, 'Bootstrap')),

@@ -32,6 +32,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   )
   return {
     summary: 'Is this edge alive, and can it reach an object of each class?',
+    access: 'public',
     priority: 'critical',
     answers: { 200: json('All answered', body), 503: json('An object of some class did not answer', body) },
     handler: (c) => health(c, objects),

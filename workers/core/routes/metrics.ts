@@ -1,7 +1,6 @@
 // Returns the measurements of this isolate in the text format of Prometheus. Features add figures of the requested networks.
 
 import { BREAKER_STATES, HEALTHS } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
-import { isNetworkName } from '../../../protocol/core/names.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
 import { METRICS_NETWORKS_MAX } from '../../../protocol/core/trace/limits.ts'
 import { VERSION } from '../../../protocol/core/version.ts'
@@ -10,7 +9,6 @@ import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { breakersOf, counters, isolate, objectClasses, shedding } from '../metrics/counters.ts'
 import { FiguresPage, type Labels, labels } from '../metrics/prometheus.ts'
-import { refuse } from '../refusal.ts'
 import { described, list, networkName, text } from '../schema.ts'
 
 const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -24,7 +22,7 @@ export const metricsRoutes: Routes = {
     query: {
       network: described(
         `Adds figures of this network. Up to ${METRICS_NETWORKS_MAX} may be named`,
-        list(networkName),
+        list(networkName, { maxItems: METRICS_NETWORKS_MAX }),
       ),
     },
     answers: { 200: { description: 'Text format 0.0.4', content: { 'text/plain': text() } } },
@@ -35,8 +33,6 @@ export const metricsRoutes: Routes = {
 
 async function metrics(c: EdgeContext): Promise<Response> {
   const networks = [...new Set(c.req.queries('network') ?? [])]
-  if (networks.length > METRICS_NETWORKS_MAX || !networks.every(isNetworkName))
-    return refuse(c, 400, 'bad-name', `name at most ${METRICS_NETWORKS_MAX} networks, each by a valid name`)
   const nowMs = Date.now()
   const { name, startedAtMs } = isolate()
   const page = new FiguresPage(labels({ isolate: name }))

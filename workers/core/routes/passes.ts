@@ -29,6 +29,7 @@ const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>>
 export const passRoutes: Routes = {
   'POST /v1/passes': {
     summary: 'Get a pass for a proven key',
+    access: 'public',
     priority: 'high',
     query: { network: networkName },
     body: bytes(

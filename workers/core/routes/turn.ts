@@ -31,7 +31,7 @@ export const turnRoutes: Routes = {
     // A connection waits for the credentials, but the relay works without them.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
-    access: 'rooms',
+    access: { right: 'join' },
     query: { network: networkName },
     answers: {
       200: json(

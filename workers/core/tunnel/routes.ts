@@ -29,6 +29,7 @@ const query = { network: networkName }
 export const tunnelRoutes: Routes = {
   'POST /v1/tunnels': {
     summary: 'Open a socket over HTTP, where WebSockets are blocked',
+    access: 'public',
     description: 'See protocol/core/tunnel/events.ts for the events.',
     priority: 'high',
     query,
@@ -45,6 +46,7 @@ export const tunnelRoutes: Routes = {
   },
   'POST /v1/tunnels/events': {
     summary: 'Send events into a tunnel',
+    access: 'public',
     query,
     headers: { Authorization: described('`Bearer`, and the key from the first event', text()) },
     body: bytes('One event in each line. A line may continue in the next request', 'text/plain'),

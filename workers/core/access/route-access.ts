@@ -1,0 +1,59 @@
+// The one access check. Every route declares who may call it (`Route.access`), and `checkAccess` enforces that before the
+// handler runs, for HTTP requests and sockets alike.
+//
+// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then says what
+// it may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application
+// refused cannot cause any write. What an open socket may do travels to its object in the lease.
+
+import { refuseUnlessAdmin } from '../admin-token.ts'
+import { authenticateRequest, authenticateSocket } from '../admission.ts'
+import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
+import { counters } from '../metrics/counters.ts'
+import { peerWaitMs } from '../middleware/rate-buckets.ts'
+import { type HttpRefusal, refuse } from '../refusal.ts'
+import { accessMode, leaseFor } from './authorization.ts'
+import { admitCompatClient } from './compat-clients.ts'
+
+/** Returns the refusal, or undefined after it has put the caller's `pass` and `lease`, or `compat`, into the context. */
+export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
+  const { access } = route
+  if (access === 'public') return undefined
+  if (access === 'viewer' && c.get('settings').NETWORK_VIEW === 'open') return undefined
+  if (access === 'viewer' || access === 'admin') return refuseUnlessAdmin(c)
+  const refusal =
+    'compatRoom' in access
+      ? await admitCompatClient(c, access.compatRoom(c))
+      : await admitCaller(c, access, 101 in route.answers)
+  return refusal && refuse(c, ...refusal)
+}
+
+async function admitCaller(
+  c: EdgeContext,
+  { right, anonymous = false, owner }: PeerAccess,
+  isSocket: boolean,
+): Promise<HttpRefusal | undefined> {
+  if (typeof anonymous === 'function' ? anonymous(c) : anonymous) {
+    if (accessMode(c) === 'open') return undefined
+    // Nobody could renew the lease of such a socket.
+    if (isSocket) return notAllowed('a closed edge accepts no anonymous sockets')
+  }
+  const room = c.req.param('room')
+  const caller = isSocket
+    ? await authenticateSocket(c, right, owner?.(c), room)
+    : await authenticateRequest(c, right, owner?.(c))
+  if (!('pass' in caller)) return caller
+  const { pass, token } = caller
+  const lease = await leaseFor(c, pass.subject, token, right, room)
+  if (typeof lease === 'string') return notAllowed(lease)
+  const retryAfterMs = peerWaitMs(c, pass.subject)
+  if (retryAfterMs > 0)
+    return [429, 'rate-limited', 'too many requests from this peer; try again later', { retryAfterMs }]
+  const refusal = await admitPeer(c, pass.subject)
+  if (refusal !== undefined) return refusal
+  if (c.get('newPass') !== undefined) counters.passes.add('')
+  c.set('pass', pass)
+  c.set('lease', lease)
+  return undefined
+}
+
+const notAllowed = (reason: string): HttpRefusal => [403, 'not-allowed', reason, { detail: reason }]

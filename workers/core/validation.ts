@@ -1,0 +1,114 @@
+// Holds a request to the schemas of its route, so that a handler only sees values that /openapi.json allows.
+//
+// Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another
+// object than the one that the caller's token was checked for, so these checks are part of access control.
+
+import type { EdgeContext, Route } from './feature.ts'
+import { refuse } from './refusal.ts'
+import type { Schema } from './schema.ts'
+
+/** The keywords of JSON Schema that requests may use. A test fails if a route uses another one. */
+interface Keywords {
+  readonly type?: string
+  readonly const?: unknown
+  readonly enum?: readonly unknown[]
+  readonly anyOf?: readonly Schema[]
+  readonly minimum?: number
+  readonly maximum?: number
+  readonly pattern?: string
+  readonly maxLength?: number
+  readonly items?: Schema
+  readonly minItems?: number
+  readonly maxItems?: number
+  readonly properties?: Readonly<Record<string, Schema>>
+  readonly required?: readonly string[]
+  readonly additionalProperties?: Schema | false
+  /** What a valid value looks like, for errors. Without it, an error quotes the pattern. */
+  readonly $comment?: string
+}
+
+/** Refuses a request whose path, query or headers do not match the route's schemas. */
+export function checkParameters(c: EdgeContext, route: Route): Response | undefined {
+  const { path = {}, query = {}, headers = {} } = route
+  for (const [name, schema] of Object.entries(path)) {
+    const problem = problemOfParameter(schema, [c.req.param(name) ?? ''], name)
+    if (problem !== undefined) return refuse(c, 400, 'bad-name', problem)
+  }
+  for (const [name, schema] of Object.entries(query)) {
+    const problem = problemOfParameter(schema, c.req.queries(name) ?? [], name)
+    if (problem !== undefined) return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
+  }
+  for (const [name, schema] of Object.entries(headers)) {
+    const value = c.req.header(name)
+    const problem = problemOfParameter(schema, value === undefined ? [] : [value], name)
+    if (problem !== undefined) return refuse(c, 400, 'malformed', problem)
+  }
+  return undefined
+}
+
+function problemOfParameter(schema: Schema, values: readonly string[], name: string): string | undefined {
+  const [value] = values
+  if (value === undefined) return undefined
+  if (schema.type === 'array') return problemOf(schema, values, name)
+  // Parsers disagree about which of several values counts.
+  if (values.length > 1) return `${name} must be given only once`
+  return problemOf(schema, schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value, name)
+}
+
+/** Returns a sentence about the first part of `value` that does not match the schema, or undefined if all of it does. */
+export function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
+  const keywords = schema as Keywords
+  const must = (isValid: boolean, expected: string) => (isValid ? undefined : `${name} must be ${expected}`)
+  const words = 'const' in keywords ? [keywords.const] : keywords.enum
+  if (words !== undefined) return must(words.includes(value), words.join(' or '))
+  if (keywords.anyOf !== undefined) {
+    const problems = keywords.anyOf.map((each) => problemOf(each, value, name))
+    return problems.includes(undefined) ? undefined : problems[0]
+  }
+  switch (keywords.type) {
+    case 'null':
+      return must(value === null, 'null')
+    case 'boolean':
+      return must(typeof value === 'boolean', 'true or false')
+    case 'integer':
+    case 'number': {
+      const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
+      const isNumber = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
+      const expected = `${type === 'number' ? 'a' : 'a whole'} number from ${minimum} to ${maximum}`
+      return must(isNumber && value >= minimum && value <= maximum, expected)
+    }
+    case 'string': {
+      const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
+      if (typeof value !== 'string') return `${name} must be a string`
+      if (value.length > maxLength) return `${name} must have at most ${maxLength} characters`
+      if (pattern === undefined) return undefined
+      return must(new RegExp(pattern, 'u').test(value), $comment ?? `a string that matches ${pattern}`)
+    }
+    case 'array':
+      return Array.isArray(value) ? problemOfList(keywords, value, name) : `${name} must be a list`
+    default:
+      if (typeof value !== 'object' || value === null || Array.isArray(value))
+        return `${name} must be an object`
+      return problemOfObject(keywords, value, name)
+  }
+}
+
+function problemOfList(keywords: Keywords, values: readonly unknown[], name: string): string | undefined {
+  const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
+  if (values.length < minItems) return `${name} must have at least ${minItems} items`
+  if (values.length > maxItems) return `${name} must have at most ${maxItems} items`
+  return values.map((each, index) => items && problemOf(items, each, `${name}[${index}]`)).find(Boolean)
+}
+
+function problemOfObject(keywords: Keywords, value: object, name: string): string | undefined {
+  const { properties = {}, required = [], additionalProperties } = keywords
+  const missing = required.find((field) => !Object.hasOwn(value, field))
+  if (missing !== undefined) return `${name} must have the field ${missing}`
+  for (const [field, each] of Object.entries(value)) {
+    const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
+    if (schema === false) return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
+    const problem = schema && problemOf(schema, each, `${name}.${field}`)
+    if (problem !== undefined) return problem
+  }
+  return undefined
+}
