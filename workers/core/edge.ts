@@ -132,7 +132,7 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
 }
 
 /** Checks a request against the declaration of its route. */
-async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
+export async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const invalid = checkParameters(c, route)
   if (invalid !== undefined) return invalid
   if (101 in route.answers && !(200 in route.answers) && !isUpgrade(c.req.raw))

@@ -20,6 +20,7 @@ export interface EdgeCode {
   /** By the name of their binding. */
   readonly objects: Readonly<Record<string, ObjectClass>>
   settings(env: object): object
+  checkRoute(context: object, route: object): Promise<FakeResponse | undefined>
 }
 
 interface ClientEnd {
@@ -213,30 +214,31 @@ export class Edge {
       this.env[binding] = { getByName: (name: string) => this.#stub(binding, name, objectClass) }
   }
 
-  /** Runs the handler of a GET route, with as much of hono's context as the handlers use. */
+  /** Runs the checks and the handler of a GET route, with as much of hono's context as they use. */
   async answer(request: FakeRequest, url: URL): Promise<FakeResponse> {
     const [, version, kind, room] = url.pathname.split('/')
     const route = this.#code.routes[`GET /${version}/${kind}${room === undefined ? '' : '/:room'}`]
     if (route === undefined) throw new Error(`the simulation has no route for ${url.pathname}`)
     const query = (name: string) => url.searchParams.get(name) ?? undefined
     const variables: Record<string, unknown> = {
-      network: query('network'),
       features: [],
       settings: this.#code.settings(this.env),
     }
-    return route.handler({
+    const context = {
       env: this.env,
       req: {
         raw: request,
         url: request.url,
         query,
+        queries: (name: string) => url.searchParams.getAll(name),
         param: () => decodeURIComponent(room ?? ''),
         header: (name: string) => request.headers.get(name) ?? undefined,
       },
       get: (name: string) => variables[name],
       set: (name: string, value: unknown) => Object.assign(variables, { [name]: value }),
       json: (body: unknown, status: number) => new FakeResponse(JSON.stringify(body), { status }),
-    })
+    }
+    return (await this.#code.checkRoute(context, route)) ?? route.handler(context)
   }
 
   hibernate(): void {
