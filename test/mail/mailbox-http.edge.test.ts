@@ -218,7 +218,7 @@ describe('invalid requests', () => {
       ['GET', `${at}/messages?limit=many`, pass, null, 400, 'malformed'],
       ['GET', `${at}/messages?cursor=abcd`, pass, null, 400, 'malformed'],
       ['GET', `${at}/messages?cursor=!`, pass, null, 400, 'malformed'],
-      ['DELETE', `${at}/messages/abc`, pass, null, 400, 'malformed'],
+      ['DELETE', `${at}/messages/abc`, pass, null, 400, 'bad-name'],
       ['PUT', `${at}/prekeys`, { ...pass, ...OCTETS }, new Uint8Array(9), 400, 'malformed'],
       ['PUT', `${at}/prekeys`, { ...pass, ...OCTETS }, new Uint8Array(98_000), 413, 'too-large'],
       ['PUT', `${at}/prekeys`, { ...pass, ...JSON_TYPE }, new Uint8Array(9), 415, 'unsupported-media-type'],

@@ -86,7 +86,7 @@ const query = mailboxQuery
 export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id': {
     summary: 'Open the socket of a mailbox, as its owner or a sender',
-    access: { ...OWNER, anonymous: (c) => helloOf(c) === 'none' },
+    access: { ...OWNER, anonymous: (c) => typeof helloOf(c) === 'string' },
     priority: 'high',
     path,
     query,
