@@ -5,7 +5,7 @@ import { JUDGED_EVERY_MS } from '../../protocol/blacklist/limits.ts'
 import { DRAIN_CHECK_MS } from '../../protocol/core/failover/limits.ts'
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
-import { KEEP_ALIVE_MS, SWEEP_MS, SWEEPERS_PER_WINDOW } from '../../protocol/core/room/limits.ts'
+import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { ROOTS } from '../../protocol/dht/shard-name.ts'
 import { MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { DISCOVERY_NEAREST, DISCOVERY_RESIDENTS_MAX } from '../../protocol/mesh/discovery/limits.ts'
@@ -99,9 +99,8 @@ export const ROOMS = {
 } as const
 
 /** Members take turns to ask the room for a check for vanished members. */
-export function roomHour(members: number): Usage {
-  const wardens = members < 2 ? 0 : Math.min(members, SWEEPERS_PER_WINDOW)
-  return usageOf({ messages: (HOUR_MS / SWEEP_MS) * wardens })
+export function roomHour(_members: number): Usage {
+  return usageOf({})
 }
 
 /** The reports of members to their room, and of the room to its registry. A lone member reports less often. */

@@ -93,6 +93,8 @@ export type SocketEnd =
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
+  /** May send something that the edge answers at once, in place of a ping. Returns true if it did. */
+  replacePing?(socket: number): boolean
   /** Asks for the next pass over the socket. */
   wantPass(): void
   /** Called before the effect of that name. */
@@ -317,6 +319,7 @@ export class ReconnectingSocket {
     this.#pingAtMs = nowMs + this.#keepAliveMs
     this.#earlyPingAtMs = NEVER
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
+    if (this.#owner.replacePing?.(this.#socket)) return
     this.#owner.do({ kind: 'sendText', socket: this.#socket, text: KEEP_ALIVE_PING })
   }
 }

@@ -9,7 +9,7 @@
 import type { Machine } from '../machine-interface.ts'
 import { PONG_TIMEOUT_MS } from '../reconnecting-socket/limits.ts'
 import { ReconnectingSocket, type SocketState } from '../reconnecting-socket/reconnecting-socket.ts'
-import { READ_REPORT_BYTES, SWEEP_MS } from '../room/limits.ts'
+import { READ_REPORT_BYTES, SWEEPERS } from '../room/limits.ts'
 import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { framesOf } from '../wire/batch.ts'
 import { equalBytes, WireError } from '../wire/bytes.ts'
@@ -17,10 +17,15 @@ import { encode, relayInPlace, tryDecode } from '../wire/codec.ts'
 import { WIRE_VERSION } from '../wire/frame-registry.ts'
 import type { Frame, JoinFrame, LeftFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
 import { RETRY_AFTER_MAX_MS } from './limits.ts'
-import { onDuty, windowOf } from './presence-check.ts'
 import { Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 import type { EndReason, RoomClientConfig, RoomClientEffect, RoomClientInput } from './types.ts'
+
+/**
+ * What we send this soon after a message from the room is usually an acknowledgement, which gets no answer. The socket has just proved to
+ * be alive, so we do not follow it with an early ping, which would double the cost of receiving.
+ */
+const REPLY_MS = 100
 
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster = new Roster()
@@ -34,7 +39,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #hasJoined = false
   /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
   #awayUntilMs = Number.NEGATIVE_INFINITY
-  #sweptWindow = 0
+  #heardAtMs = Number.NEGATIVE_INFINITY
   #unreported = 0
   #effects: RoomClientEffect[] = []
 
@@ -45,6 +50,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
       do: (effect) => this.#emit(effect),
       connect: (socket, pass) => this.#connect(socket, pass),
+      replacePing: (socket) => this.#sweep(socket),
       wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
       interrupted: (nowMs) => this.#interrupted(nowMs),
       ended: (reason) => this.#ended(reason),
@@ -68,7 +74,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   get wakeAtMs(): number | undefined {
     if (this.state === 'ended') return undefined
     const times: (number | undefined)[] = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
-    if (this.state === 'joined') times.push((this.#sweptWindow + 1) * SWEEP_MS, this.outgoing.wakeAtMs())
+    if (this.state === 'joined') times.push(this.outgoing.wakeAtMs())
     const next = Math.min(...times.filter((time) => time !== undefined))
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
@@ -139,18 +145,18 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #wake(nowMs: number): void {
     for (const change of this.roster.departOverdue(nowMs)) this.#emit(change)
     this.#socket.wake(nowMs)
-    const { address } = this
-    if (address === undefined) return
-    this.#sweepOnDuty(address, nowMs)
     this.#flush(nowMs)
   }
 
-  #sweepOnDuty(address: number, nowMs: number): void {
-    const window = windowOf(nowMs)
-    if (window === this.#sweptWindow) return
-    this.#sweptWindow = window
-    if (onDuty(this.roster.rank(address), this.roster.present + 1, window))
-      this.#sendUrgently({ kind: 'sweep' })
+  /**
+   * A room has no timers, so its members ask it to remove those who have gone silent. The request replaces a ping and therefore adds
+   * nothing to the bill. Like a ping, it bypasses the queue, which leaves a share of the rate limit unused.
+   */
+  #sweep(socket: number): boolean {
+    const others = this.roster.present
+    if (others === 0 || this.#config.random() * (others + 1) > SWEEPERS) return false
+    this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
+    return true
   }
 
   #ended(reason: EndReason): void {
@@ -162,6 +168,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
     if (!this.#socket.hears(socket)) return
+    this.#heardAtMs = nowMs
     let frames: readonly Uint8Array[]
     try {
       frames = framesOf(bytes)
@@ -203,6 +210,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
         return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
       }
+      case 'sweep':
+        return // The answer to ours.
       case 'accepted':
         return this.#emit(frame)
       case 'undeliverable': {
@@ -247,7 +256,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
     this.roster.rosterComplete(nowMs)
     if (this.#hasJoined) this.#awayUntilMs = nowMs + RECONNECT_GRACE_MS
-    this.#sweptWindow = windowOf(nowMs)
     this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
     this.#hasJoined = true
     if (this.#joinedMetadata !== this.#metadata)
@@ -285,7 +293,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (socket === undefined) return
     for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
       this.#emit({ kind: 'sendMessage', socket, message })
-      this.#socket.sent(nowMs)
+      if (nowMs - this.#heardAtMs > REPLY_MS) this.#socket.sent(nowMs)
     }
   }
 

@@ -87,13 +87,6 @@ export class Roster {
     return this.#byAddress.get(address)
   }
 
-  /** How many members have a lower address. */
-  rank(address: number): number {
-    let rank = 0
-    for (const member of this.#byAddress.keys()) if (member < address) rank++
-    return rank
-  }
-
   /** Number of members that can be reached now. */
   get present(): number {
     return this.#byAddress.size

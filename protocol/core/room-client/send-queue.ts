@@ -57,7 +57,7 @@ export class SendQueue {
   push(frame: Uint8Array, urgent = false): void {
     const type = frame[0]
     const broadcast = type === FRAME.broadcast
-    const fansOut = broadcast || type === FRAME.metadata || type === FRAME.sweep
+    const fansOut = broadcast || type === FRAME.metadata
     const waiting = { frame, fansOut }
     if (urgent) {
       if (fansOut) this.#replaceUrgent(type)
@@ -159,7 +159,7 @@ export class SendQueue {
     )
   }
 
-  /** Only the newest sweep and the newest metadata are worth sending. */
+  /** Only the newest metadata is worth sending. */
   #replaceUrgent(type: number | undefined): void {
     this.#urgent.retain(({ frame }) => {
       const replaced = frame[0] === type

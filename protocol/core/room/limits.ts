@@ -43,14 +43,11 @@ export const KEEP_ALIVE_MS = 10_000
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 
-/** Sweep interval. In each interval a few clients ask the room to remove expired members. */
-export const SWEEP_MS = 5_000
-
 /**
- * Number of clients that ask in each interval. With eight, some are almost always alive even after half of the room disappears at once
- * (../room-client/presence-check.ts has the odds).
+ * About this many members send a sweep instead of their next ping. Up to this size that is every member, so one survivor is enough to remove
+ * the others. If half of a larger room disappears at once, the chance that no survivor sweeps within 15 s is below 1 in 2,900.
  */
-export const SWEEPERS_PER_WINDOW = 8
+export const SWEEPERS = 16
 
 // ---- send rates -----------------------------------------------------------------------------------
 

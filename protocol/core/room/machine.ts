@@ -231,11 +231,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
   }
 
-  /** Removes all members but `except` whose last ping is older than the presence timeout. */
+  /** Removes all members but `except` whose last ping or sweep is older than the presence timeout. */
   #removeExpired(nowMs: number, except: Member | undefined): void {
     for (const member of this.#members.all()) {
       if (member === except || this.#removed.has(member)) continue
-      if (nowMs - this.#members.lastPingMs(member) <= this.#config.presenceTimeoutMs) continue
+      const heardAtMs = Math.max(this.#members.lastPingMs(member), member.sweptAtMs)
+      if (nowMs - heardAtMs <= this.#config.presenceTimeoutMs) continue
       this.#remove(member, 'vanished', { code: 'vanished' })
     }
   }
@@ -286,6 +287,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'passWanted':
         return this.#emit({ kind: 'renewPass', member: from })
       case 'sweep':
+        from.sweptAtMs = nowMs
+        this.#emit({ kind: 'send', to: from, frame: encode(frame) })
         return this.#removeExpired(nowMs, from)
       default:
         return this.#refuseFrame(from, 'unexpected', type)

@@ -11,6 +11,8 @@ import type { RosterMember } from '../wire/frames.ts'
 export interface Member extends RosterMember {
   /** When its current socket joined. */
   joinedAtMs: number
+  /** When it last sent a sweep, which takes the place of a ping. */
+  sweptAtMs: number
   metadata: Uint8Array
   /** The capabilities of its pass. Its next pass has the same (protocol/core/crypto/admission/pass.ts). */
   grant: Uint8Array
@@ -27,6 +29,7 @@ export function newMember(entry: RosterMember, grant: Uint8Array, nowMs: number)
     ...entry,
     grant,
     joinedAtMs: nowMs,
+    sweptAtMs: 0,
     tokensPaidUntilMs: FULL,
     bytesPaidUntilMs: FULL,
     refusalsPaidUntilMs: FULL,
@@ -47,7 +50,7 @@ const PEER_AT = ADDRESS_AT + 4
 const SESSION_AT = PEER_AT + PEER_BYTES
 const GRANT_AT = SESSION_AT + SESSION_BYTES
 const TIMES_AT = GRANT_AT + GRANT_BYTES
-const FIXED_BYTES = TIMES_AT + 5 * 8
+const FIXED_BYTES = TIMES_AT + 6 * 8
 
 /**
  * Returns the member's record. Reuses the buffer of the last one if the length is the same, because nearly every message changes the
@@ -67,6 +70,7 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   view.setFloat64(TIMES_AT + 16, member.bytesPaidUntilMs)
   view.setFloat64(TIMES_AT + 24, member.refusalsPaidUntilMs)
   view.setFloat64(TIMES_AT + 32, member.refusedUntilMs)
+  view.setFloat64(TIMES_AT + 40, member.sweptAtMs)
   record.set(member.metadata, FIXED_BYTES)
   return record
 }
@@ -85,6 +89,7 @@ export function unpackMember(record: Uint8Array): Member | undefined {
     bytesPaidUntilMs: view.getFloat64(TIMES_AT + 16),
     refusalsPaidUntilMs: view.getFloat64(TIMES_AT + 24),
     refusedUntilMs: view.getFloat64(TIMES_AT + 32),
+    sweptAtMs: view.getFloat64(TIMES_AT + 40),
     metadata: record.subarray(FIXED_BYTES),
   }
 }

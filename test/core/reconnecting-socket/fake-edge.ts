@@ -30,6 +30,8 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   /** All events so far, in short words that can be compared. */
   readonly told: string[] = []
   readonly texts: string[] = []
+  /** Messages in place of a ping, which a live edge sends back. */
+  protected readonly echoes: Uint8Array[] = []
   readonly opened: number[] = []
   readonly openedAtMs: number[] = []
   closed: number[] = []
@@ -76,6 +78,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
       this.give({ kind: 'wake' })
       if (line === 'alive' && this.texts.length > pings)
         this.give({ kind: 'socketText', socket: this.socket, text: 'pong' })
+      for (const bytes of this.echoes.splice(0)) if (line === 'alive') this.sends(bytes)
     }
     this.nowMs = untilMs
     return this

@@ -92,6 +92,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
           throw new Error('sent before the welcome and the whole roster')
         }
         for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
+        if (this.frames.at(-1)?.kind === 'sweep') this.echoes.push(effect.message)
         return
       case 'arrived':
       case 'departed': {

@@ -161,6 +161,20 @@ describe('ping', () => {
     expect(scene.texts.length).toBeGreaterThanOrEqual(HOUR_MS / KEEP_ALIVE_MS - 1)
   })
 
+  it('ping: is replaced by a sweep when others are present, so presence adds no messages', () => {
+    const scene = joined(1).after(HOUR_MS)
+    expect([scene.opened, scene.texts]).toEqual([[1], []])
+    expect(scene.sent('sweep')).toHaveLength(HOUR_MS / KEEP_ALIVE_MS)
+  })
+
+  it('ping: does not follow an immediate reply to the room, but follows any other message', () => {
+    const scene = joined(1).says(joins(member(2)))
+    broadcast(scene, 'reply')
+    expect(scene.give({ kind: 'endOfTurn' }).after(2_000).sent('sweep')).toHaveLength(0)
+    broadcast(scene, 'news')
+    expect(scene.give({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(1)
+  })
+
   it('ping: without an answer ends the socket', () => {
     const scene = joined().after(KEEP_ALIVE_MS / 2 + PONG_TIMEOUT_MS, 'dead')
     expect(scene.closed).toEqual([1])

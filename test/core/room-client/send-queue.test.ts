@@ -20,7 +20,7 @@ const { tokens, bytes } = DEFAULT_ROOM_CONFIG
 const relay = (size: number, address = 1) => encode({ kind: 'relay', address, payload: new Uint8Array(size) })
 const broadcast = (size: number) => encode({ kind: 'broadcast', address: 0, payload: new Uint8Array(size) })
 const METADATA = encode({ kind: 'metadata', address: 0, metadata: new Uint8Array(10) })
-const SWEEP = encode({ kind: 'sweep' })
+const DRAINED = encode({ kind: 'drained', bytes: 1 })
 
 function join(peer: number): JoinFrame {
   const id = new Uint8Array(32)
@@ -81,7 +81,7 @@ describe('rate limit of a room', () => {
       fc.nat({ max: 200 }).map((size) => relay(size)),
       fc.nat({ max: 60_000 }).map((size) => relay(size)),
       fc.nat({ max: 2_000 }).map(broadcast),
-      fc.constantFrom(METADATA, SWEEP),
+      fc.constantFrom(METADATA, DRAINED),
     ),
     times: fc.constantFrom(1, 3, 100, 400),
     afterMs: fc.constantFrom(0, 0, 5, 100, 1_000, 10_000),
@@ -106,7 +106,7 @@ describe('rate limit of a room', () => {
             nowMs = untilMs
           }
           for (const { frame, times, afterMs } of pushes) {
-            const urgent = frame[0] === FRAME.metadata || frame[0] === FRAME.sweep
+            const urgent = frame[0] === FRAME.metadata || frame[0] === FRAME.drained
             for (let i = 0; i < times; i++) outgoing.push(frame, urgent)
             leave(nowMs + afterMs)
           }
@@ -143,8 +143,8 @@ describe('urgent frame', () => {
   it('urgent frame: is sent first', () => {
     const outgoing = allowed()
     for (let i = 0; i < 10; i++) outgoing.push(relay(10))
-    outgoing.push(SWEEP, true)
-    expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.sweep)
+    outgoing.push(DRAINED, true)
+    expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.drained)
   })
 
   it('urgent frame: does not wait for others that exceed the limit', () => {
@@ -158,10 +158,10 @@ describe('urgent frame', () => {
     expect(next?.atMs).toBeLessThan(START_MS + 400)
   })
 
-  it('urgent frame: a sweep or metadata is sent once, however often it was requested', () => {
+  it('urgent frame: metadata is sent once, however often it was requested', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 1_000; i++) outgoing.push(i % 2 === 0 ? SWEEP : METADATA, true)
-    expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.sweep, FRAME.metadata])
+    for (let i = 0; i < 1_000; i++) outgoing.push(METADATA, true)
+    expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
     expect(outgoing.waitingBytes).toBe(0)
   })
 })
@@ -194,7 +194,7 @@ describe('waiting frames', () => {
   it('waiting frames: are dropped when the socket is lost', () => {
     const outgoing = allowed()
     outgoing.push(relay(10))
-    outgoing.push(SWEEP, true)
+    outgoing.push(DRAINED, true)
     outgoing.push(broadcast(10))
     outgoing.socketGone()
     expect(outgoing.take(2, START_MS)).toEqual([])

@@ -279,6 +279,17 @@ describe('leave', () => {
     ])
   })
 
+  it('sweep: counts as a ping, and is answered', () => {
+    const { room, alice, bob } = meeting()
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    bob.sweeps()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    alice.sweeps()
+    expect(bob.isHere).toBe(true)
+    expect(alice.hears('sweep')).toHaveLength(1)
+  })
+
   it('sweep: never removes the member that asked for it', () => {
     const { room, alice } = meeting()
     alice.vanishes()
