@@ -38,6 +38,8 @@ const KINDS: Readonly<Record<Side, Kind>> = {
     // All load comes from one process, and is far above the limits of one member. So the limits are too high to be
     // reached, but they are still computed.
     settings: {
+      FEATURES: '*',
+      NETWORKS: '*',
       ROOM_TOKENS_PER_SECOND: '1000000',
       ROOM_BYTES_PER_SECOND: '1073741824',
       PRESENCE_TIMEOUT_MS: '600000',

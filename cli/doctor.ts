@@ -104,7 +104,7 @@ function unreachable({ origin, hostname }: URL, error: Error): CommandError {
 
 /** Lets two clients of this process meet, and asks for the TURN servers as one of them. */
 export async function meet(base: URL) {
-  const options = { network: 'doctor', relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor('doctor') }
+  const options = { relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor('default') }
   const name = crypto.randomUUID()
   try {
     await using alice = await connect(base.href, options)

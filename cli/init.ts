@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { CommandError } from './command-error.ts'
 import { keepDevVars } from './dev-vars.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
-import { edgeConfig } from './local-edge.ts'
+import { BUILT_EDGE } from './local-edge.ts'
 import type { Project } from './project.ts'
 
 const PACKAGE = fileURLToPath(new URL('../../', import.meta.url))
@@ -56,7 +56,8 @@ export function init(project: Project, example: string): void {
 /** The example has no copy of this file, because the bindings change with the features of the edge. */
 function writeWorkerConfig({ name, folder }: Project): void {
   const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*'] }
-  const config = { name, main: 'worker.js', assets, ...edgeConfig() }
+  const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
+  const config = { name, main: 'worker.js', assets, ...edge }
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 

@@ -8,23 +8,25 @@ import { networkInterfaces, tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
+import type { ClassConfig } from './edge-classes.ts'
 
 export const BUILT_EDGE = dirname(createRequire(import.meta.url).resolve('waypost/edge'))
 
 /** workerd listens within a quarter of a second. Later than this, it never will. */
 const START_TIMEOUT_MS = 20_000
 
-export interface EdgeConfig {
+export interface EdgeConfig extends ClassConfig {
   readonly compatibility_date: string
   readonly compatibility_flags: readonly string[]
-  readonly durable_objects: {
-    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
-  }
+  readonly observability: object
+  /** The classes of each optional feature. */
+  readonly optional: Readonly<Record<string, readonly string[]>>
   readonly vars: Readonly<Record<string, string | number>>
 }
 
+/** The configuration of an edge with every feature. */
 export const edgeConfig = (): EdgeConfig =>
-  JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8')) as EdgeConfig
+  JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
 export interface LocalEdgeOptions {
   /** The application's folder. Its `node_modules` has workerd. */

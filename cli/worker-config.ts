@@ -5,6 +5,7 @@ import { writeFileSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
+import { withoutClasses } from './edge-classes.ts'
 import { BUILT_EDGE, edgeConfig } from './local-edge.ts'
 import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
@@ -13,17 +14,31 @@ import { prepareSite } from './site.ts'
 interface Settings {
   readonly compatibility_flags?: readonly string[]
   readonly vars?: Readonly<Record<string, unknown>>
+  readonly observability?: { readonly logs?: object }
+  readonly exports?: Readonly<Record<string, { readonly state?: string }>>
   readonly assets?: { readonly run_worker_first?: boolean | readonly string[] }
 }
+
+const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 const EDGE_PATHS = ['/edge', '/edge/*']
 
 /** Returns the path of the configuration, and the name of the Worker. `site` is a built folder. */
 export async function writeWorker(project: Project, command: 'dev' | 'deploy', site: string | undefined) {
   const folder = project.ownFolder(command)
-  const [edge, own] = [edgeConfig(), await readSettings(project)]
+  const own = await readSettings(project)
+  const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
+  const { optional, ...whole } = edgeConfig()
+  const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
+  const edge = withoutClasses(
+    whole,
+    disabled.flatMap(([, classes]) => classes),
+  )
   if (site !== undefined) prepareSite(site, join(folder, 'site'))
-  writeFileSync(join(folder, 'worker.js'), workerSource(folder, project.functions, site !== undefined))
+  writeFileSync(
+    join(folder, 'worker.js'),
+    workerSource(folder, features, project.functions, site !== undefined),
+  )
   const first = own.assets?.run_worker_first || []
   const assets = {
     ...own.assets,
@@ -41,6 +56,13 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
     main: 'worker.js',
     compatibility_flags: [...new Set([...edge.compatibility_flags, ...(own.compatibility_flags ?? [])])],
     vars: { ...edge.vars, ...own.vars },
+    exports: { ...edge.exports, ...own.exports },
+    // Switching logs on must not switch on the invocation logs by accident, because they contain access tokens.
+    observability: {
+      ...edge.observability,
+      ...own.observability,
+      logs: { invocation_logs: false, ...own.observability?.logs },
+    },
     assets: site && assets,
   }
   const path = join(folder, 'wrangler.json')
@@ -49,13 +71,19 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
 }
 
 /** Without files and functions, the edge is at `/`. */
-function workerSource(folder: string, functions: string | undefined, hasSite: boolean): string {
+function workerSource(
+  folder: string,
+  features: readonly string[],
+  functions: string | undefined,
+  hasSite: boolean,
+): string {
   const from = (path: string) => `from ${JSON.stringify(relative(folder, path).replaceAll(sep, '/'))}`
   const handler = functions ? 'site(edge(), functions)' : hasSite ? 'site(edge())' : 'edge()'
+  const parts = ['objects', ...features.map((name) => `feature-${name}`)]
   return `// Made by \`npx waypost\`. Changes are lost.
 import { edge, site } ${from(join(BUILT_EDGE, 'index.js'))}
 ${functions ? `import functions ${from(functions)}\n` : ''}
-export * ${from(join(BUILT_EDGE, 'objects.js'))}
+${parts.map((part) => `export * ${from(join(BUILT_EDGE, `${part}.js`))}`).join('\n')}
 export default ${handler}
 `
 }
@@ -72,13 +100,17 @@ async function readSettings(project: Project): Promise<Settings> {
     const { message, location } = error as Error & { readonly location?: { readonly line: number } }
     throw new CommandError(`${config} is invalid: ${message}`, location ? `See line ${location.line}.` : '')
   }
-  const key = ['durable_objects', 'exports', 'migrations', 'env'].find((each) => each in settings)
+  // To disable a feature that was deployed, the application marks its class as deleted.
+  const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
+  const key = addsClass
+    ? 'exports'
+    : ['durable_objects', 'migrations', 'env'].find((each) => each in settings)
   if (key !== undefined)
     throw new CommandError(
       `${config} has \`${key}\`, which needs a Worker of your own.`,
       '`npx waypost init my-app --example own-worker` shows one.',
     )
-  const { invalidSettings } = await import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
+  const { invalidSettings } = await builtSettings()
   const problems: readonly string[] = invalidSettings(settings.vars ?? {})
   if (problems.length > 0) throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)
   return settings

@@ -1,25 +1,55 @@
 // Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's files, and what a deployment of
 // them needs to say in wrangler.json.
+//
+// The repository's lists of features and classes name everything. An application must get only the default features, and one further
+// entry point for each optional feature. So the build divides those lists by the folder that each line exports from.
 
 import { readdirSync, readFileSync } from 'node:fs'
-import { join, relative } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
+import { withoutClasses } from '../cli/edge-classes.ts'
+import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import { packedDashboard, replaceFolder } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
 
 const DASHBOARD = 'waypost:dashboard'
-/** The package has no side effects. So wrangler ignores these imports, and would warn of each. */
-const BARE_IMPORT = /^import "\.\/chunk-\w+\.js";\n/gm
-const EDGE = `import { edgeWith } from './workers/mounted-edge.ts'
-import * as objectFeatures from './durable-objects/features.ts'
-export const edge = edgeWith(() => import('${DASHBOARD}'), Object.values(objectFeatures))`
+const CLASSES = 'workers/index.ts'
+const WORKER_FEATURES = 'workers/features.ts'
+const OBJECT_FEATURES = 'durable-objects/features.ts'
+const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
-const { compatibility_date, compatibility_flags, durable_objects, exports, vars } = unstable_readConfig({
-  config: join(root, 'wrangler.toml'),
-})
+const { compatibility_date, compatibility_flags, durable_objects, exports, observability, vars } =
+  unstable_readConfig({ config: join(root, 'wrangler.toml') })
 const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
+
+/** Returns the exports of a list that belong to `part`, which is an optional feature or 'default'. */
+function exportsOf(part: string, list: string): string {
+  const lines = readFileSync(join(root, list), 'utf8').match(/^export \{[^}]*\} from '.*'$/gm) ?? []
+  const partOf = (line: string) => OPTIONAL.find((name) => line.includes(`/${name}/`)) ?? 'default'
+  return ['export {}', ...lines.filter((line) => partOf(line) === part)].join('\n')
+}
+
+function classesOf(part: string): readonly string[] {
+  const names: readonly string[] = exportsOf(part, CLASSES).match(/\w+/g) ?? []
+  return BINDINGS.map(({ class_name: name }) => name).filter((name) => names.includes(name))
+}
+
+const objectsSource = (part: string) => `export * from 'part:${part}:${CLASSES}'
+import * as objectFeatures from 'part:${part}:${OBJECT_FEATURES}'
+import { EdgeObject } from './durable-objects/core/edge-object.ts'
+EdgeObject.features.push(...Object.values(objectFeatures))`
+
+const featureSource = (name: string) => `${objectsSource(name)}
+import * as features from 'part:${name}:${WORKER_FEATURES}'
+import { exportedFeatures } from './workers/core/optional-features.ts'
+for (const feature of Object.values(features)) exportedFeatures[feature.name] = feature`
+
+const edgeSource = (features: string) => `import { edgeWith } from './workers/mounted-edge.ts'
+import { EdgeObject } from './durable-objects/core/edge-object.ts'
+import * as features from '${features}'
+const edge = edgeWith(() => import('${DASHBOARD}'), features, EdgeObject.features)`
 
 /** A whole edge with a clock that moves on request, for `waypost/test`. */
 export const clockedWorker = `import { advance, resetAlarm, takeAlarm, withClock } from './workers/testing/clock.ts'
@@ -34,13 +64,17 @@ export default {
 }`
 
 /** The source of each file of dist/edge. */
-const ENTRIES = {
-  index: `export * from './workers/index.ts'\nexport { site } from './workers/site.ts'\n${EDGE}`,
-  objects: `export * from './workers/index.ts'`,
+const ENTRIES: Readonly<Record<string, string>> = {
+  index: `export * from 'entry:objects'
+export { site } from './workers/site.ts'
+${edgeSource(`part:default:${WORKER_FEATURES}`)}
+export { edge }`,
+  objects: objectsSource('default'),
+  ...Object.fromEntries(OPTIONAL.map((name) => [`feature-${name}`, featureSource(name)])),
   /** For the command line, which checks settings before a deploy. */
-  settings: `export { invalidSettings } from './scripts/wrangler-vars.ts'`,
-  /** A whole edge, for the command line. */
-  worker: `export * from './workers/index.ts'\n${EDGE.replace('export const', 'const')}\nexport default edge()`,
+  settings: `export { enabledFeatures, invalidSettings } from './scripts/wrangler-vars.ts'`,
+  /** A whole edge, for the command line. It contains every feature, and serves those that the setting FEATURES lists. */
+  worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
   'test-worker': clockedWorker,
 }
 
@@ -81,12 +115,18 @@ export async function buildEdge(): Promise<void> {
   })
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
-  for (const { path, text } of outputFiles) add(relative(folder, path), text.replace(BARE_IMPORT, ''))
-  const classes = BINDINGS.map(({ class_name: name }) => name)
-  const config = { compatibility_date, compatibility_flags, durable_objects, exports, vars }
-  add('wrangler.json', `${JSON.stringify(config, null, 2)}\n`)
-  add('index.d.ts', declarations(classes))
-  add('objects.d.ts', objectDeclarations(classes))
+  for (const { path, text } of outputFiles) add(relative(folder, path), text)
+  const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
+  const platform = { compatibility_date, compatibility_flags, observability }
+  const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
+  const whole = { ...platform, durable_objects, exports, vars }
+  addJson('all-features.json', { ...whole, optional })
+  // An application's own Worker has no use for the setting FEATURES.
+  const { FEATURES: _, ...ownVars } = vars
+  addJson('wrangler.json', { ...withoutClasses(whole, Object.values(optional).flat()), vars: ownVars })
+  add('index.d.ts', declarations(classesOf('default')))
+  add('objects.d.ts', objectDeclarations(classesOf('default')))
+  for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
   add('LICENSES.txt', licensesOf([...Object.keys(metafile.inputs), ...(await dashboardSources())]))
   replaceFolder(folder, files)
 }
@@ -122,9 +162,14 @@ const entries: Plugin = {
   setup({ onResolve, onLoad }) {
     onResolve({ filter: /^entry:/ }, ({ path }) => ({ path: path.slice(6), namespace: 'entry' }))
     onLoad({ filter: /./, namespace: 'entry' }, ({ path }) => ({
-      contents: ENTRIES[path as keyof typeof ENTRIES],
+      contents: ENTRIES[path] ?? '',
       resolveDir: root,
     }))
+    onResolve({ filter: /^part:/ }, ({ path }) => ({ path, namespace: 'part' }))
+    onLoad({ filter: /./, namespace: 'part' }, ({ path }) => {
+      const [, part = '', list = ''] = path.split(':')
+      return { contents: exportsOf(part, list), resolveDir: dirname(join(root, list)) }
+    })
   },
 }
 
@@ -147,6 +192,7 @@ const objectDeclarations = (
   classes: readonly string[],
 ) => `// The Durable Object classes of an edge. Your Worker exports them all.
 ${classes.map((name) => `export declare class ${name} { private constructor() }`).join('\n')}
+export {}
 `
 
 const declarations = (classes: readonly string[]) => `// The edge as part of your own Worker.

@@ -86,6 +86,8 @@ const QUIET = {
 function startWrangler(port: number): ChildProcess {
   const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
   const flags = ['--local', '--ip', 'localhost', '--port', String(port), '--inspector-port', '0']
+  // wrangler.toml has the safe values, because it can also be deployed.
+  flags.push('--var', 'FEATURES:*', '--var', 'NETWORKS:*')
   return spawn(
     process.execPath,
     [wrangler, 'dev', ...flags, '--persist-to', STATE_FOLDER, '--show-interactive-dev-session=false'],

@@ -2,6 +2,7 @@
 
 import { problemsIn, type SettingTable } from '../protocol/core/settings/setting-types.ts'
 import { withCore } from '../workers/core/index.ts'
+import { FEATURES } from '../workers/core/optional-features.ts'
 import { TWO_TURN_SERVICES } from '../workers/core/settings/settings.ts'
 import * as features from '../workers/features.ts'
 
@@ -27,3 +28,6 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
 export function invalidSettings(vars: Readonly<Record<string, unknown>>): readonly string[] {
   return problemsInVars(Object.fromEntries(Object.entries(vars).filter(([name]) => name in SETTINGS)))
 }
+
+/** Returns the optional features that the setting FEATURES lists. */
+export const enabledFeatures = (given: string | undefined) => FEATURES.read('FEATURES', given)

@@ -1,6 +1,7 @@
 // The entry of the edge: the Worker, and the Durable Object classes. wrangler.toml names the classes too.
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
+import type { ObjectFeature } from '../durable-objects/core/feature.ts'
 import * as objectFeatures from '../durable-objects/features.ts'
 import { createEdge } from './core/edge.ts'
 import { withCore } from './core/index.ts'
@@ -24,6 +25,6 @@ export { Tracker } from '../durable-objects/tracker/index.ts'
 export { YWebrtcHub } from '../durable-objects/y-webrtc/index.ts'
 export { YWebsocketRoom } from '../durable-objects/y-websocket/index.ts'
 
-EdgeObject.features = Object.values(objectFeatures)
+EdgeObject.features.push(...Object.values<ObjectFeature>(objectFeatures))
 
 export default createEdge(withCore(features))

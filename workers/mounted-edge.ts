@@ -3,7 +3,7 @@
 import { createEdge } from './core/edge.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
 import { withCore } from './core/index.ts'
-import * as features from './features.ts'
+import { exportedFeatures, exportLine, OPTIONAL_FEATURES } from './core/optional-features.ts'
 
 export interface EdgeOptions {
   /** The path of the edge. Requests for other paths are handled as if the edge were at the root. Default: '/edge'. */
@@ -38,10 +38,11 @@ const TYPES: Readonly<Record<string, string>> = {
 /** Returns `edge()`. It loads the dashboard at the first request for one of its files. */
 export function edgeWith(
   loadDashboard: () => Promise<DashboardFiles>,
+  features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[] = [],
 ) {
   return ({ path = '/edge', authorize, ...others }: EdgeOptions = {}): Mounted => {
-    const worker = createEdge(withCore(configured(others, objectFeatures)), authorize)
+    const worker = createEdge(withCore(configured(others, features, objectFeatures)), authorize)
     const base = path.replace(/\/+$/, '')
     return {
       async fetch(request, env, context) {
@@ -63,11 +64,14 @@ export function edgeWith(
 /** Gives each option to the feature of its name, in both layers. */
 function configured(
   options: Readonly<Record<string, unknown>>,
+  features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[],
 ): Record<string, EdgeFeature> {
-  const all: Record<string, EdgeFeature> = { ...features }
+  const all: Record<string, EdgeFeature> = { ...features, ...exportedFeatures }
   for (const [name, option] of Object.entries(options)) {
     const configure = all[name]?.configure
+    if (name in OPTIONAL_FEATURES && !(name in all))
+      throw new TypeError(`edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`)
     // A misspelt `authorize` must not leave the edge open.
     if (configure === undefined) {
       const known = ['path', 'authorize', ...Object.keys(all).filter((each) => all[each]?.configure)]

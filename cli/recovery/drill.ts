@@ -24,7 +24,14 @@ export async function drill(edge: string | undefined, countText = '10000'): Prom
   if (!Number.isInteger(count) || count < 2 || count > COUNT_MAX)
     throw new CommandError(`--count must be a whole number from 2 to ${COUNT_MAX}.`)
   const network = `drill-${randomBytes(16).toString('hex')}`
-  await listObjects(api, network) // Checks the token before anything is written.
+  // Checks the token and the network before anything is written.
+  await listObjects(api, network).catch((error: Error) => {
+    if (!error.message.includes('NETWORKS')) throw error
+    throw new CommandError(
+      'The drill uses a network of its own, which this edge does not serve.',
+      'Add NETWORKS = "drill-*" to the [vars] in wrangler.toml, and deploy.',
+    )
+  })
   const folder = mkdtempSync(join(tmpdir(), 'waypost-drill-'))
   const data = new DrillData(api.url)
   const startMs = performance.now()

@@ -50,8 +50,8 @@ export function tracedFetch(
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
-  /** Set once, by workers/index.ts. */
-  static features: readonly ObjectFeature[] = []
+  /** Filled while the Worker's modules load: by workers/index.ts, or by the entry points of `waypost/edge`. */
+  static readonly features: ObjectFeature[] = []
   /** By feature. */
   readonly #parts = new Map<string, ObjectPart>()
 

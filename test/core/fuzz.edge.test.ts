@@ -16,7 +16,7 @@ import { Hostile } from './hostile-member.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
 // Only the room. The blacklist would ban attackers after fifty malformed frames.
-EdgeObject.features = []
+EdgeObject.features.length = 0
 
 const SEED = 'waypost 2026-11'
 const ATTACKERS = 4

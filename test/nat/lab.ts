@@ -119,7 +119,10 @@ export class Lab {
   async #serve(settings: Readonly<Record<string, string>>): Promise<void> {
     writeFileSync(join(this.#folder, 'sdk.js'), await pageSdk())
     this.#inServer(process.execPath, '-e', PAGE_SERVER, this.#folder, '8788')
-    const vars = Object.entries(settings).flatMap(([name, value]) => ['--var', `${name}:${value}`])
+    const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(([name, value]) => [
+      '--var',
+      `${name}:${value}`,
+    ])
     const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
     const flags = ['--local', '--ip', SERVER, '--port', '8787', '--inspector-port', '0']
     const state = ['--persist-to', join(this.#folder, 'edge'), '--show-interactive-dev-session=false']

@@ -96,7 +96,7 @@ describe('on an open edge', () => {
 })
 
 describe('with other settings', () => {
-  it('parties: ORIGINS, the rate of an address and COMPAT_PARTIES refuse clients', async () => {
+  it('parties: ORIGINS, the rate of an address and FEATURES refuse clients', async () => {
     await restart({ ORIGINS: 'https://app.example', RATE_CONNECTIONS: 1 })
     const foreign = await fetch(`${edge.url}/parties/chat/a`, {
       headers: { Origin: 'https://other.example' },
@@ -104,8 +104,8 @@ describe('with other settings', () => {
     expect(foreign.status).toBe(403)
     await open('chat/a', '203.0.113.1')
     expect(await closeReasonOf(open('chat/b', '203.0.113.1'))).toMatch(/^edge-busy/)
-    await restart({ COMPAT_PARTIES: 'off' })
-    expect(await closeReasonOf(open('chat/a'))).toContain('COMPAT_PARTIES is off')
+    await restart({ FEATURES: '' })
+    expect(await closeReasonOf(open('chat/a'))).toContain('parties is disabled')
   })
 
   it('parties: a closed edge needs a token for the room, names the user, and refuses a blacklisted user', async () => {

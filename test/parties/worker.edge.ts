@@ -2,6 +2,7 @@
 
 import { type Connection, type ConnectionContext, Server, type WSMessage } from 'partyserver'
 import * as objectFeatures from '../../durable-objects/features.ts'
+import * as features from '../../workers/features.ts'
 import { edgeWith } from '../../workers/mounted-edge.ts'
 
 /** Passes each message on to the others in its room, unless it asks for an echo. */
@@ -32,6 +33,6 @@ export class GameRoom extends Server {
   }
 }
 
-const edge = edgeWith(async () => ({ files: {}, headers: {} }), Object.values(objectFeatures))
+const edge = edgeWith(async () => ({ files: {}, headers: {} }), features, Object.values(objectFeatures))
 
 export default edge({ parties: { Chat, GameRoom } })

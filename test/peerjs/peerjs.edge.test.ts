@@ -127,9 +127,14 @@ it('peerjs: each key has its own ids', async () => {
   expect(await (await open('same', 'other', 'another-app')).next()).toEqual({ type: 'OPEN' })
 })
 
-it('peerjs: refuses an invalid id, and gives no id if COMPAT_PEERJS is off', async () => {
+it('peerjs: a key is a network, which must be listed in NETWORKS', () =>
+  deployedWith({ NETWORKS: '' }, async () => {
+    expect(await (await open('ada', 'token', 'invented')).closeReason).toContain('NETWORKS = "invented"')
+  }))
+
+it('peerjs: refuses an invalid id, and gives no id if it is disabled', async () => {
   expect(await (await open('from:x')).closeReason).toMatch(/^bad-request/)
-  await deployedWith({ COMPAT_PEERJS: 'off' }, async () => {
+  await deployedWith({ FEATURES: '' }, async () => {
     expect((await ask('/compat/peerjs/peerjs/id')).status).toBe(403)
   })
 })
@@ -158,7 +163,6 @@ const idsOfOneShard = Array.from({ length: 3_000 }, (_, i) => `id${i}`).filter(
 
 testCompatRules({
   name: 'peerjs',
-  setting: 'COMPAT_PEERJS',
   pattern: '/compat/peerjs/peerjs',
   path: (number) => `/compat/peerjs/peerjs?id=${idsOfOneShard[number]}`,
   room: 'compat/peerjs/*',

@@ -96,7 +96,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     const targets = Object.values<string | object>(readJson('package.json').exports).flatMap((target) =>
       typeof target === 'string' ? [target] : Object.values<string>({ ...target }),
     )
-    for (const target of targets) expect(files).toContain(target.replace('./', ''))
+    for (const target of targets) expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
   })
 
   it('package: imports only its dependencies, and none in the file that a page loads first', () => {

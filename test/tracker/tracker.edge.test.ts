@@ -151,7 +151,6 @@ it('tracker: a swarm spans several objects, also after all of them have hibernat
 
 testCompatRules({
   name: 'tracker',
-  setting: 'COMPAT_TRACKER',
   pattern: '/compat/tracker',
   path: () => '/compat/tracker?',
   room: 'compat/tracker',

@@ -99,7 +99,6 @@ it('y-webrtc: the count leaves out a client that stopped sending pings', async (
 
 testCompatRules({
   name: 'y-webrtc',
-  setting: 'COMPAT_Y_WEBRTC',
   pattern: '/compat/y-webrtc',
   path: () => '/compat/y-webrtc?',
   room: 'compat/y-webrtc',

@@ -88,7 +88,6 @@ it('y-websocket: a socket receives no update after its access has ended', async 
 
 testCompatRules({
   name: 'y-websocket',
-  setting: 'COMPAT_Y_WEBSOCKET',
   pattern: '/compat/y-websocket/:room',
   path: () => '/compat/y-websocket/rules?',
   room: 'rules',

@@ -16,6 +16,8 @@ import { shedEarly } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
+import { refuseUnlistedNetwork } from './networks.ts'
+import { missingBinding, refuseDisabled } from './optional-features.ts'
 import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
@@ -65,7 +67,14 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
-    return checkRequest(c) ?? (await filter(c)) ?? (await checkRates(c)) ?? shedLoad(c, next)
+    return (
+      checkRequest(c) ??
+      (await filter(c)) ??
+      (await checkRates(c)) ??
+      refuseDisabled(c) ??
+      refuseUnlistedNetwork(c) ??
+      shedLoad(c, next)
+    )
   }
 
   app.use(nameRequest, enter, responseHeaders, check)
@@ -119,7 +128,9 @@ function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string
   return memoized(
     Object.keys(table) as (keyof Env)[],
     (env: Env) =>
-      problemsIn(table, env as unknown as Record<string, unknown>)[0] ?? turnProblem(settings(env)),
+      problemsIn(table, env as unknown as Record<string, unknown>)[0] ??
+      turnProblem(settings(env)) ??
+      missingBinding(env),
   )
 }
 

@@ -24,7 +24,15 @@ important requests first, with \`overloaded\`. WebSockets speak as protocol/core
 /** Errors of the checks that every request passes. */
 const COMMON_ERRORS: Codes = {
   400: ['malformed'],
-  403: ['host-denied', 'origin-denied', 'country-denied', 'asn-denied', 'address-denied'],
+  403: [
+    'host-denied',
+    'origin-denied',
+    'country-denied',
+    'asn-denied',
+    'address-denied',
+    'network-denied',
+    'disabled',
+  ],
   413: ['too-large'],
   429: ['rate-limited'],
   500: ['misconfigured', 'internal'],

@@ -48,6 +48,8 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'not-found': 'bad-request',
   overloaded: 'edge-busy',
   unavailable: 'edge-busy',
+  disabled: 'not-allowed',
+  'network-denied': 'not-allowed',
   'host-denied': 'forbidden',
   'origin-denied': 'forbidden',
   'country-denied': 'forbidden',

@@ -4,11 +4,10 @@
 import { userJson } from '../../protocol/core/access/access.ts'
 import { setCompatClient } from '../../protocol/core/compat/client.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
-import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import type { AdmittedClient } from '../core/access/compat-clients.ts'
 import type { EdgeContext, EdgeFeature, Route, Routes } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../core/refusal.ts'
-import { type CompatObjects, refuseIfFull, refuseIfOff } from '../core/routes/compat-socket.ts'
+import { type CompatObjects, refuseIfFull } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, roomName, text } from '../core/schema.ts'
 
@@ -19,9 +18,6 @@ const ROUTER_HEADERS = ['x-partykit-props', 'x-partykit-room', 'x-partykit-juris
 
 export const parties: EdgeFeature = {
   name: 'parties',
-  settings: {
-    COMPAT_PARTIES: oneOf('`off`: refuses [PartyKit clients](compat/parties.md)', ['on', 'off'], 'on'),
-  },
   configure: (classes) => ({ ...parties, routes: partyRoutes(Object.keys(classes as object)) }),
 }
 
@@ -35,9 +31,9 @@ function partyRoutes(bindings: readonly string[]): Routes {
     path: { server: described('The binding of the class, in kebab case', text()), room: roomName },
     query: { token: described('On a closed edge: an access token', text()) },
     answers: { 101: SOCKET, 200: { description: "The application's answer" } },
-    errors: { 400: ['bad-name'], 403: ['forbidden', 'not-allowed', 'blacklisted'], 404: ['not-found'] },
+    errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     socketRefusal: 'close',
-    handler: (c) => refuseIfOff(c, 'COMPAT_PARTIES') ?? passToParty(c, bindingOf),
+    handler: (c) => passToParty(c, bindingOf),
   }
   // The wildcard also matches the room's own path.
   const methods = ['GET', 'POST', 'PUT', 'DELETE']

@@ -1,7 +1,6 @@
 // The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md shows their use.
 
 import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
-import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { PEERJS_ID_LENGTH_MAX } from '../../protocol/peerjs/limits.ts'
@@ -15,7 +14,7 @@ import {
 } from '../../protocol/peerjs/signals.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { type CompatObjects, passSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, json, networkName, object, text } from '../core/schema.ts'
 
@@ -26,16 +25,12 @@ interface Bindings extends Env {
 export const peerjs: EdgeFeature = {
   name: 'peerjs',
   objects: { PEERJS_SHARDS: 'PeerjsShard' },
-  settings: {
-    COMPAT_PEERJS: oneOf('`off`: refuses [PeerJS clients](compat/peerjs.md)', ['on', 'off'], 'on'),
-  },
   routes: {
     'GET /compat/peerjs': {
       summary: 'Check that this edge is a PeerServer',
       access: 'public',
       answers: { 200: json('Its name', object({ name: text() })) },
-      errors: { 403: ['forbidden'] },
-      handler: (c) => refuseIfOff(c, 'COMPAT_PEERJS') ?? c.json({ name: 'PeerJS server of Waypost' }),
+      handler: (c) => c.json({ name: 'PeerJS server of Waypost' }),
     },
     'GET /compat/peerjs/:key/id': {
       summary: 'Get a random id for a PeerJS client',
@@ -43,9 +38,7 @@ export const peerjs: EdgeFeature = {
       priority: 'high',
       path: { key: described('Ignored', text()) },
       answers: { 200: { description: 'The id', content: { 'text/plain': text() } } },
-      errors: { 403: ['forbidden'] },
-      handler: (c) =>
-        refuseIfOff(c, 'COMPAT_PEERJS') ?? c.text(crypto.randomUUID(), 200, { 'Cache-Control': 'no-store' }),
+      handler: (c) => c.text(crypto.randomUUID(), 200, { 'Cache-Control': 'no-store' }),
     },
     'GET /compat/peerjs/peerjs': {
       summary: 'Open the WebSocket of a PeerJS client',
@@ -58,9 +51,9 @@ export const peerjs: EdgeFeature = {
         token: described('Owns the id. On a closed edge: an access token', text()),
       },
       answers: { 101: SOCKET },
-      errors: { 403: ['forbidden'], 426: ['upgrade-required'] },
+      errors: { 426: ['upgrade-required'] },
       socketRefusal: peerjsError,
-      handler: (c) => refuseIfOff(c, 'COMPAT_PEERJS') ?? openSocket(c),
+      handler: openSocket,
     },
   },
 }

@@ -1,10 +1,9 @@
 // The route of the WebTorrent tracker. docs/compat/tracker.md shows its use.
 
 import { shardOf } from '../../protocol/core/names.ts'
-import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import { TRACKER_SHARDS } from '../../protocol/tracker/limits.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
-import { type CompatObjects, passSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
@@ -17,11 +16,6 @@ export const tracker: EdgeFeature = {
   name: 'tracker',
   objects: { TRACKERS: 'Tracker' },
   settings: {
-    COMPAT_TRACKER: oneOf(
-      '`off`: refuses clients of the [WebTorrent tracker](compat/tracker.md)',
-      ['on', 'off'],
-      'on',
-    ),
     TRACKER_SHARDS,
   },
   routes: {
@@ -31,9 +25,9 @@ export const tracker: EdgeFeature = {
       priority: 'high',
       query: { network: networkName, token: described('On a closed edge: an access token', text()) },
       answers: { 101: SOCKET },
-      errors: { 403: ['forbidden'], 426: ['upgrade-required'] },
+      errors: { 426: ['upgrade-required'] },
       socketRefusal: 'close',
-      handler: (c) => refuseIfOff(c, 'COMPAT_TRACKER') ?? openSocket(c),
+      handler: openSocket,
     },
   },
 }

@@ -1,13 +1,12 @@
 // Serves unmodified y-websocket clients: docs/compat/y-websocket.md.
 
 import { roomObjectName } from '../../protocol/core/names.ts'
-import { oneOf } from '../../protocol/core/settings/setting-types.ts'
 import { EXPIRES_HEADER, IDLE_DAYS } from '../../protocol/y-websocket/limits.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
 import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
-import { type CompatObjects, passSocket, refuseIfOff } from '../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { networkName, roomName, text } from '../core/schema.ts'
 
@@ -20,11 +19,6 @@ export const yWebsocket: EdgeFeature = {
   objects: { Y_WEBSOCKET_ROOMS: 'YWebsocketRoom' },
   settings: {
     Y_WEBSOCKET_IDLE_DAYS: IDLE_DAYS,
-    COMPAT_Y_WEBSOCKET: oneOf(
-      '`off` refuses [y-websocket](compat/y-websocket.md) clients',
-      ['on', 'off'],
-      'on',
-    ),
   },
   routes: {
     'GET /compat/y-websocket/:room': {
@@ -34,9 +28,9 @@ export const yWebsocket: EdgeFeature = {
       path: { room: roomName },
       query: { network: networkName, token: text() },
       answers: { 101: SOCKET },
-      errors: { 400: ['bad-name'], 403: ['forbidden'], 426: ['upgrade-required'] },
+      errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
       socketRefusal: 'close',
-      handler: (c) => refuseIfOff(c, 'COMPAT_Y_WEBSOCKET') ?? openSocket(c),
+      handler: openSocket,
     },
   },
 }

@@ -1,10 +1,14 @@
 // An application's Worker with an `authorize` hook. A token is a user's name. `PUT /users/NAME` sets the hook's answer for that user or peer id.
 
 import type { Access } from '../../../protocol/core/access/access.ts'
+import * as features from '../../../workers/features.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
 
 const users = new Map<string | undefined, Access | false>()
-const edge = edgeWith(async () => ({ files: {}, headers: {} }))({
+const edge = edgeWith(
+  async () => ({ files: {}, headers: {} }),
+  features,
+)({
   authorize: ({ peer, token, room }) =>
     users.get(peer) ?? users.get(`${token}@${room}`) ?? users.get(token ?? 'anonymous') ?? false,
 })

@@ -10,7 +10,6 @@ import { Figures } from './metrics.ts'
 
 export interface CompatRoute {
   readonly name: string
-  readonly setting: string
   /** The route in /metrics. */
   readonly pattern: string
   /** Returns a path with a query. Sockets with different numbers must not replace each other, and must reach one object. */
@@ -49,11 +48,11 @@ export function testCompatRules(route: CompatRoute): void {
 }
 
 function testRefusals(route: CompatRoute): void {
-  const { name, setting, malformed } = route
+  const { name, malformed } = route
 
-  it(`${name}: ${setting} switches the route off`, () =>
-    deployedWith({ [setting]: 'off' }, async () => {
-      expect(await (await open(route)).closed).toContain(`${setting} is off`)
+  it(`${name}: is refused unless FEATURES lists it`, () =>
+    deployedWith({ FEATURES: '' }, async () => {
+      expect(await (await open(route)).closed).toContain(`${name} is disabled; add FEATURES`)
     }))
 
   it(`${name}: refuses a page whose origin is not in ORIGINS`, () =>

@@ -25,9 +25,3 @@ export function refuseIfFull(c: EdgeContext, answer: Response): Response {
   if (answer.status !== 503) return answer
   return refuse(c, 429, 'edge-busy', 'too many sockets in this object, or from this address')
 }
-
-/** Returns a refusal if this setting is `off`. */
-export function refuseIfOff(c: EdgeContext, setting: string): Response | undefined {
-  const isOff = Reflect.get(c.env, setting) === 'off'
-  return isOff ? refuse(c, 403, 'forbidden', `the setting ${setting} is off`) : undefined
-}

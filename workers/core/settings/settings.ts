@@ -39,6 +39,8 @@ import {
   TURN_LIFETIME_MS,
 } from '../../../protocol/core/turn/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
+import { NETWORKS } from '../networks.ts'
+import { FEATURES } from '../optional-features.ts'
 import {
   parseBase,
   parseCents,
@@ -213,6 +215,8 @@ const SECRETS = {
 
 /** The settings of the core. Each feature declares its own. */
 export const SETTINGS = {
+  FEATURES,
+  NETWORKS,
   ...ROOM_SETTINGS,
   ...CLIENTS,
   ...PROTECTION,

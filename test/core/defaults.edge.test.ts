@@ -1,0 +1,58 @@
+// What an edge refuses unless its settings ask for it: networks other than `default`, and optional features.
+
+import { expect, it } from 'vitest'
+import { withCore } from '../../workers/core/index.ts'
+import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
+import * as features from '../../workers/features.ts'
+import { askWith } from './rooms.edge.ts'
+
+const routes = withCore(features).flatMap(({ name, routes = {} }) =>
+  Object.keys(routes).map((at) => {
+    const [method = '', pattern = ''] = at.split(' ')
+    return { feature: name, at, method, path: pattern.replace(/:\w+/g, 'x') }
+  }),
+)
+
+async function errorOf(settings: object, path: string, method = 'GET') {
+  const response = await askWith(settings, `http://localhost${path}`, { method })
+  const body = (await response.json().catch(() => ({}))) as { error?: { code: string; message: string } }
+  return body.error
+}
+
+it('NETWORKS: every route refuses a network that is not listed, and names the line to add', async () => {
+  for (const { at, method, path } of routes)
+    expect(await errorOf({ NETWORKS: '' }, `${path}?network=invented`, method), at).toEqual({
+      code: 'network-denied',
+      message: expect.stringContaining('NETWORKS = "invented"'),
+    })
+})
+
+it('NETWORKS: serves `default`, the listed names, and names with a listed prefix', async () => {
+  const codeOf = async (network: string) =>
+    (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
+  for (const network of ['default', 'staging', 'team-1']) expect(await codeOf(network)).toBeUndefined()
+  for (const network of ['staging2', 'team', 'my-team-1'])
+    expect(await codeOf(network)).toBe('network-denied')
+})
+
+it('NETWORKS: checks each network of a request that names several', async () => {
+  const error = await errorOf({ NETWORKS: '' }, '/metrics?network=default&network=invented')
+  expect(error?.code).toBe('network-denied')
+})
+
+it('FEATURES: disables exactly the routes of the optional features that it does not list', async () => {
+  for (const { feature, at, method, path } of routes) {
+    // The unlisted network stops the request before its handler.
+    const ask = (FEATURES: string) => errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
+    const others = Object.keys(OPTIONAL_FEATURES).filter((name) => name !== feature)
+    const error = await ask(others.join())
+    if (feature in OPTIONAL_FEATURES) {
+      expect(error?.message, at).toContain(`FEATURES = "${feature}"`)
+      expect((await ask(feature))?.code, at).toBe('network-denied')
+    } else expect((await ask(''))?.code, at).toBe('network-denied')
+  }
+})
+
+it('FEATURES: a misspelt name is a configuration error', async () => {
+  expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
+})
