@@ -123,7 +123,7 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const { folder } = project
   const stateFolder = project.ownFolder('state')
-  return startLocalEdge({ project: folder, entry: 'worker.js', port, stateFolder, vars: readDevVars(folder) })
+  return startLocalEdge({ project: folder, port, stateFolder, vars: readDevVars(folder) })
 }
 
 async function wranglerOptions(

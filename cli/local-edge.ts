@@ -1,8 +1,8 @@
-// Runs a whole edge on this machine: the built Worker in workerd, which `wrangler` brings. `npx waypost dev` and
-// `waypost/test` start it.
+// Runs the built edge in a bare workerd, which `wrangler` brings, for `npx waypost dev`. Miniflare could do this too, but importing it
+// takes twice as long as this whole start.
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
@@ -10,7 +10,11 @@ import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
 import type { ClassConfig } from './edge-classes.ts'
 
-export const BUILT_EDGE = dirname(createRequire(import.meta.url).resolve('waypost/edge'))
+export const BUILT_EDGE = join(
+  dirname(createRequire(import.meta.url).resolve('waypost/package.json')),
+  'dist',
+  'edge',
+)
 
 /** workerd listens within a quarter of a second. Later than this, it never will. */
 const START_TIMEOUT_MS = 20_000
@@ -31,12 +35,9 @@ export const edgeConfig = (): EdgeConfig =>
 export interface LocalEdgeOptions {
   /** The application's folder. Its `node_modules` has workerd. */
   readonly project: string
-  /** The file of dist/edge to run. */
-  readonly entry: 'worker.js' | 'test-worker.js'
-  /** 0: any free port. */
   readonly port: number
-  /** Where Durable Objects are stored. Default: a folder that is deleted when the edge ends. */
-  readonly stateFolder?: string
+  /** Where Durable Objects are stored. */
+  readonly stateFolder: string
   /** Settings and secrets, in place of the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
@@ -51,9 +52,7 @@ export interface LocalEdge {
 export async function startLocalEdge(options: LocalEdgeOptions): Promise<LocalEdge> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-'))
   const config = join(folder, 'config.capnp')
-  const { stateFolder = join(folder, 'state') } = options
-  mkdirSync(stateFolder, { recursive: true })
-  writeFileSync(config, workerdConfig(folder, { ...options, stateFolder }), { mode: 0o600 })
+  writeFileSync(config, workerdConfig(folder, options), { mode: 0o600 })
   const child = spawn(workerdBinary(options.project), ['serve', '--experimental', '--control-fd=3', config], {
     stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
   })
@@ -117,14 +116,15 @@ function workerdBinary(project: string): string {
   )
 }
 
-function workerdConfig(folder: string, { entry, port, stateFolder, vars }: LocalEdgeOptions): string {
+function workerdConfig(folder: string, { port, stateFolder, vars }: LocalEdgeOptions): string {
   const { compatibility_date, compatibility_flags, durable_objects, vars: defaults } = edgeConfig()
   const text = (value: unknown) => JSON.stringify(String(value))
   const file = (name: string) =>
     `(name = ${text(name)}, esModule = embed ${text(relative(folder, join(BUILT_EDGE, name)))})`
+  const entry = 'worker.js'
   const others = readdirSync(BUILT_EDGE).filter((name) => name.endsWith('.js') && name !== entry)
   const { bindings } = durable_objects
-  const hosts = hasIpv6() && port !== 0 ? ['127.0.0.1', '[::1]'] : ['127.0.0.1']
+  const hosts = hasIpv6() ? ['127.0.0.1', '[::1]'] : ['127.0.0.1']
   const sockets = hosts.map(
     (host, at) => `(name = "http${at || ''}", address = "${host}:${port}", http = (), service = "edge")`,
   )

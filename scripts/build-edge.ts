@@ -51,18 +51,6 @@ import { EdgeObject } from './durable-objects/core/edge-object.ts'
 import * as features from '${features}'
 const edge = edgeWith(() => import('${DASHBOARD}'), features, EdgeObject.features)`
 
-/** A whole edge with a clock that moves on request, for `waypost/test`. */
-export const clockedWorker = `import { advance, resetAlarm, takeAlarm, withClock } from './workers/testing/clock.ts'
-import * as edge from './workers/index.ts'
-${BINDINGS.map(({ class_name: name, name: binding }) => clockedClass(name, binding)).join('\n')}
-export default {
-  async fetch(request, env, context) {
-    const { pathname, searchParams } = new URL(request.url)
-    if (pathname !== '/test/advance') return edge.default.fetch(request, env, context)
-    return new Response(await advance(Number(searchParams.get('ms')), env))
-  },
-}`
-
 /** The source of each file of dist/edge. */
 const ENTRIES: Readonly<Record<string, string>> = {
   index: `export * from 'entry:objects'
@@ -75,16 +63,6 @@ export { edge }`,
   settings: `export { enabledFeatures, invalidSettings } from './scripts/wrangler-vars.ts'`,
   /** A whole edge, for the command line. It contains every feature, and serves those that the setting FEATURES lists. */
   worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
-  'test-worker': clockedWorker,
-}
-
-function clockedClass(name: string, binding: string): string {
-  return `export class ${name} extends edge.${name} {
-  constructor(ctx, env) { super(withClock(ctx, '${binding}'), env) }
-  async alarm() { if (takeAlarm(this.ctx)) await super.alarm() }
-  ringNow() { return this.alarm() }
-  setSystemAlarm() { return resetAlarm(this.ctx) }
-}`
 }
 
 const options = {
@@ -95,7 +73,7 @@ const options = {
   target: 'es2024',
   platform: 'browser',
   conditions: ['workerd', 'worker', 'browser'],
-  external: ['cloudflare:*', 'node:*'],
+  external: ['cloudflare:*', 'node:*', 'workerd:*'],
   loader: { '.sql': 'text' },
   // If Yjs finds `process`, it looks at the terminal, and workerd loads its part of Node at each cold start.
   define: { 'process.env.NODE_ENV': '"production"', process: 'undefined' },
@@ -116,6 +94,8 @@ export async function buildEdge(): Promise<void> {
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
   for (const { path, text } of outputFiles) add(relative(folder, path), text)
+  add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
+  add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
   const platform = { compatibility_date, compatibility_flags, observability }
   const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
@@ -129,6 +109,13 @@ export async function buildEdge(): Promise<void> {
   for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
   add('LICENSES.txt', licensesOf([...Object.keys(metafile.inputs), ...(await dashboardSources())]))
   replaceFolder(folder, files)
+}
+
+/** Bundles a part of `waypost/test`. cli/miniflare-edge.ts puts the parts together. */
+async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string> {
+  const single = { entryPoints: [entry], splitting: false, format, plugins: [entries, dashboardFiles] }
+  const { outputFiles } = await build({ ...options, ...single, write: false })
+  return outputFiles.map(({ text }) => text).join('')
 }
 
 async function dashboardSources(): Promise<readonly string[]> {

@@ -2,20 +2,18 @@
 // In simulated time, the clocks of the peer, the edge and the visitors jump together between visits.
 
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, relative } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openDht } from '../../client/dht/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { connect, nodeStatus } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { LEASE_SECONDS } from '../../protocol/node/limits.ts'
-import { clockedWorker } from '../../scripts/build-edge.ts'
-import { dist, root } from '../../scripts/paths.ts'
 import { TestRouter } from '../node/router.ts'
+import { startCloudEdge } from '../support/cloud-edge.ts'
 import { installClock, jump } from '../support/jumping-clock.ts'
-import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRunResult } from '../support/long-run.ts'
 import { PeerProcess, until } from './peer-process.ts'
 import type { Sample } from './probe.ts'
@@ -38,8 +36,7 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   const directory = mkdtempSync(join(tmpdir(), 'waypost-soak-'))
   stack.defer(() => rmSync(directory, { recursive: true }))
   if (isSimulated) installClock()
-  const edge = await startEdge(isSimulated)
-  await using _edge = { [Symbol.asyncDispose]: () => edge.stop() }
+  await using edge = await startCloudEdge({ cloud: false, vars: { FEATURES: '*', NETWORKS: '*' } })
   using router = await TestRouter.start('pcp', 4_000)
   const owner = await connect(edge.url, { identity: 'owner', directory })
   const invitation = await (await openDocument(owner, 'notes')).members.invite('read')
@@ -63,7 +60,7 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
     if (!isSimulated) await sleep(Math.max(0, nextMs - Date.now()))
     while (isSimulated && Date.now() < nextMs) {
       jump(STEP_MS)
-      await (await fetch(`${edge.url}/test/advance?ms=${STEP_MS}`)).text()
+      await edge.advance(STEP_MS)
       await peer.ask(STEP_MS)
     }
     const sample = await peer.ask('sample')
@@ -80,15 +77,6 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   if (code !== 0 || !peer.output.endsWith('ended by itself\n'))
     faults.push('the process did not end by itself')
   return judge(samples, router, faults)
-}
-
-async function startEdge(isSimulated: boolean): Promise<LocalEdge> {
-  const vars = { ICE_SERVERS: '[]' }
-  if (!isSimulated) return LocalEdge.start({ vars })
-  const entry = join(dist, 'clocked-worker.js')
-  mkdirSync(dist, { recursive: true })
-  writeFileSync(entry, clockedWorker.replaceAll("'./", "'../"))
-  return LocalEdge.start({ vars, entry: relative(root, entry) })
 }
 
 /** The owner edits the document. It and a newcomer link to the peer, and talk in the topic. */

@@ -12,6 +12,7 @@ import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { portOf, workerBundle } from '../../bench/server.ts'
+import type { EdgeBuild } from '../../cli/miniflare-edge.ts'
 import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
 import { cheapPlacesBundled } from './cheap-node-ids.ts'
@@ -147,6 +148,18 @@ export class LocalEdge {
   #configure(vars: EdgeVars): void {
     const all = { ...deployed(this.#toml), ...TEST_VARS, ...vars }
     writeFileSync(this.#config, configOf(this.#toml, this.port, this.objects, all))
+  }
+}
+
+/** Reads wrangler.toml without loading wrangler, which takes a second. */
+export function sourceConfig(): EdgeBuild['config'] {
+  const toml = readFileSync(join(root, 'wrangler.toml'), 'utf8')
+  const bindings = [...toml.matchAll(/\{ name = "(.*?)", class_name = "(.*?)" \}/g)]
+  return {
+    compatibility_date: setting(toml, 'compatibility_date'),
+    compatibility_flags: JSON.parse(/^compatibility_flags = (\[.*\])/m.exec(toml)?.[1] ?? '[]'),
+    durable_objects: { bindings: bindings.map(([, name = '', class_name = '']) => ({ name, class_name })) },
+    vars: deployed(toml),
   }
 }
 

@@ -1,64 +1,87 @@
-// The clock of `waypost/test`. Importing this file replaces `Date.now()` for the Worker and all its objects, which share one
-// isolate in a test. `advance` moves the clock, and rings the alarms of objects on the way.
+// A clock that tests can move forward. Importing this file replaces `Date.now()` and the timer functions for the whole edge.
+//
+// workerd runs a timer's callback only in the request or object that created it, so a jump cannot fire timers directly. Instead, each
+// timer checks the clock at short intervals.
 
-const systemNow = Date.now
-let aheadMs = 0
-Date.now = () => systemNow() + aheadMs
+const POLL_MS = 10
 
-type Binding = string
-
-interface PendingAlarm {
-  readonly binding: Binding
-  readonly id: DurableObjectId
-  readonly atMs: number
+export const system = {
+  now: Date.now,
+  setTimeout: setTimeout.bind(globalThis),
+  clearTimeout: clearTimeout.bind(globalThis),
+  sleep: scheduler.wait.bind(scheduler),
 }
 
-/** By object id. They outlive their objects, which workerd evicts when they are idle. */
-const alarms = new Map<string, PendingAlarm>()
-
-/** The methods that the generated classes of the test Worker add to each object. */
-interface ClockedObject extends Rpc.DurableObjectBranded {
-  ringNow(): Promise<void>
-  setSystemAlarm(): Promise<void>
+interface Timer {
+  dueAtMs: number
+  systemId?: number
+  readonly release: (() => void) | undefined
 }
 
-/** Gives the context of a new object the clock of the test. */
-export function withClock(ctx: DurableObjectState, binding: Binding): DurableObjectState {
-  const { storage, id } = ctx
-  const setSystemAlarm = storage.setAlarm.bind(storage)
-  Object.assign(storage, {
-    getAlarm: async () => alarms.get(`${id}`)?.atMs ?? null,
-    setAlarm: (at: number | Date) => {
-      alarms.set(`${id}`, { binding, id, atMs: Number(at) })
-      return setSystemAlarm(Number(at) - aheadMs)
-    },
-    deleteAlarm: async () => void alarms.delete(`${id}`),
-  })
-  // A connected client would have sent pings while the clock moved.
-  return Object.assign(ctx, { getWebSocketAutoResponseTimestamp: () => new Date(Date.now()) })
+const timers = new Map<number, Timer>()
+let lastTimerId = 0
+
+export const clock = {
+  aheadMs: 0,
+  /** The time at which the last jump arrived. */
+  jumpedAtMs: 0,
+  /** Called for each new timer. The function that it returns is called when the timer ends. */
+  onTimer: (): (() => void) | undefined => undefined,
+
+  nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
+
+  /** Moves the clock, and gives the timers that became due the time to fire. */
+  async jumpTo(atMs: number): Promise<void> {
+    clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
+    clock.jumpedAtMs = Date.now()
+    const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
+    for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
+    // The others never fire, because their request has ended or their object was reset.
+    for (const [id] of due()) forget(id)
+  },
 }
 
-/** Returns false if the alarm was deleted, or has rung already. */
-export function takeAlarm({ id }: DurableObjectState): boolean {
-  return alarms.delete(`${id}`)
-}
-
-/** Sets the alarm again, for the time that the system's clock will show then. */
-export async function resetAlarm({ id, storage }: DurableObjectState): Promise<void> {
-  const pending = alarms.get(`${id}`)
-  if (pending !== undefined) await storage.setAlarm(pending.atMs)
-}
-
-export async function advance(ms: number, env: Readonly<Record<Binding, unknown>>): Promise<void> {
-  const untilMs = Date.now() + ms
-  const objectOf = ({ binding, id }: PendingAlarm) =>
-    (env[binding] as DurableObjectNamespace<ClockedObject>).get(id)
-  for (;;) {
-    const [next] = [...alarms.values()].sort((a, b) => a.atMs - b.atMs)
-    if (next === undefined || next.atMs > untilMs) break
-    aheadMs = Math.max(aheadMs, next.atMs - systemNow())
-    await objectOf(next).ringNow()
+function startTimer(callback: () => void, delayMs: number, repeats: boolean): number {
+  const id = ++lastTimerId
+  const timer: Timer = { dueAtMs: Date.now() + delayMs, release: clock.onTimer() }
+  const wait = () => {
+    timer.systemId = system.setTimeout(check, Math.min(POLL_MS, timer.dueAtMs - Date.now()))
   }
-  aheadMs = Math.max(aheadMs, untilMs - systemNow())
-  for (const pending of [...alarms.values()]) await objectOf(pending).setSystemAlarm()
+  const check = () => {
+    if (Date.now() < timer.dueAtMs) return wait()
+    timer.dueAtMs = Date.now() + Math.max(1, delayMs)
+    if (repeats) wait()
+    try {
+      callback()
+    } finally {
+      if (!repeats) forget(id)
+    }
+  }
+  timers.set(id, timer)
+  wait()
+  return id
 }
+
+function forget(id: number): void {
+  timers.get(id)?.release?.()
+  timers.delete(id)
+}
+
+function clearTimer(id: number): void {
+  system.clearTimeout(timers.get(id)?.systemId ?? null)
+  forget(id)
+}
+
+const timerFunction =
+  (repeats: boolean) =>
+  (callback: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]) =>
+    startTimer(() => callback(...args), delayMs, repeats)
+
+Date.now = () => system.now() + clock.aheadMs
+scheduler.wait = (delayMs) => new Promise((resolve) => startTimer(resolve, delayMs, false))
+Object.assign(globalThis, {
+  setTimeout: timerFunction(false),
+  setInterval: timerFunction(true),
+  clearTimeout: clearTimer,
+  clearInterval: clearTimer,
+})

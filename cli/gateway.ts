@@ -1,0 +1,157 @@
+// Stands between clients and the edge of a test, as Cloudflare's network does. Each client has its own URL, whose path starts with its
+// number. That lets the gateway give the client an address and a location, cut it off, and count its pings.
+
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
+import { type AddressInfo, connect, type Socket } from 'node:net'
+import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
+
+/** The default for `request.cf`. */
+const LOCATION = {
+  colo: 'FRA',
+  continent: 'EU',
+  country: 'DE',
+  latitude: '50.1',
+  longitude: '8.7',
+  asn: 64_496,
+}
+/** Longer text messages are not pings. */
+const PING_BYTES_MAX = 32
+
+interface Client {
+  readonly headers: Readonly<Record<string, string>>
+  readonly sockets: Set<Socket>
+  isOnline: boolean
+}
+
+type PingListener = (socketId: string, text: string) => void
+
+export class Gateway {
+  readonly #edgePort: number
+  readonly #hasPublicAddresses: boolean
+  readonly #onPing: PingListener
+  readonly #server: Server
+  /** Requests without a number in their path belong to the first. */
+  readonly #clients: Client[] = []
+
+  constructor(edgePort: number, hasPublicAddresses: boolean, onPing: PingListener) {
+    this.#edgePort = edgePort
+    this.#hasPublicAddresses = hasPublicAddresses
+    this.#onPing = onPing
+    this.#server = createServer((incoming, response) => this.#forward(incoming, response))
+    this.#server.on('upgrade', (incoming, socket: Socket, head) => this.#upgrade(incoming, socket, head))
+    this.#addClient()
+  }
+
+  get port(): number {
+    return (this.#server.address() as AddressInfo).port
+  }
+
+  async listen(port: number): Promise<void> {
+    await once(this.#server.listen(port, '127.0.0.1'), 'listening')
+  }
+
+  newUrl(address?: string, cf?: object): string {
+    return `http://127.0.0.1:${this.port}/${this.#addClient(address, cf)}`
+  }
+
+  setOnline(url: string, isOnline: boolean): void {
+    const { client } = this.#route(new URL(url).pathname)
+    client.isOnline = isOnline
+    if (!isOnline) for (const socket of client.sockets) socket.destroy()
+  }
+
+  close(): void {
+    this.#server.close()
+    this.#server.closeAllConnections()
+    for (const { sockets } of this.#clients) for (const socket of sockets) socket.destroy()
+  }
+
+  #addClient(chosen?: string, cf?: object): number {
+    const number = this.#clients.length
+    // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
+    const own = `198.${18 + ((number >> 8) & 1)}.${number & 255}.${1 + (number >> 9)}`
+    const address = chosen ?? (this.#hasPublicAddresses ? own : undefined)
+    const headers = address && {
+      'cf-connecting-ip': address,
+      'mf-cf-blob': JSON.stringify({ ...LOCATION, ...cf }),
+    }
+    this.#clients.push({ headers: headers || {}, sockets: new Set(), isOnline: true })
+    return number
+  }
+
+  #route(url: string): { readonly client: Client; readonly path: string } {
+    const [prefix = '', number = 0] = /^\/(\d+)\/?/.exec(url) ?? ['/']
+    const client = this.#clients[Number(number)] ?? (this.#clients[0] as Client)
+    return { client, path: `/${url.slice(prefix.length)}` }
+  }
+
+  #forward(incoming: IncomingMessage, response: ServerResponse): void {
+    const { client, path } = this.#route(incoming.url ?? '/')
+    if (!client.isOnline) return void incoming.socket.destroy()
+    const headers = { ...incoming.headers, ...client.headers }
+    const options = { port: this.#edgePort, host: '127.0.0.1', path, method: incoming.method, headers }
+    const forwarded = request(options, (answer) => {
+      response.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders()
+      answer.on('error', () => response.destroy()).pipe(response)
+    })
+    forwarded.on('error', () => response.destroy())
+    response.on('close', () => response.writableFinished || forwarded.destroy())
+    incoming.pipe(forwarded)
+  }
+
+  #upgrade(incoming: IncomingMessage, near: Socket, head: Buffer): void {
+    const { client, path } = this.#route(incoming.url ?? '/')
+    if (!client.isOnline) return void near.destroy()
+    const far = connect({ port: this.#edgePort, host: '127.0.0.1', noDelay: true })
+    const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
+      ([name, value]) => `${name}: ${value}\r\n`,
+    )
+    far.write(`${incoming.method} ${path} HTTP/1.1\r\n${headers.join('')}\r\n`)
+    far.write(head)
+    client.sockets.add(near)
+    far.once('data', (response: Buffer) => {
+      const socketId = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i').exec(response.toString('latin1'))?.[1]
+      if (socketId !== undefined)
+        near.on(
+          'data',
+          shortTextReader((text) => this.#onPing(socketId, text)),
+        )
+    })
+    for (const [socket, other] of [
+      [near, far],
+      [far, near],
+    ] as const) {
+      socket.pipe(other)
+      socket.on('error', () => other.destroy())
+      socket.on('close', () => {
+        client.sockets.delete(near)
+        other.destroySoon()
+      })
+    }
+  }
+}
+
+/** Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). It reports short text messages. */
+function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
+  const FINAL_TEXT_FRAME = 0x81
+  let bytes = Buffer.alloc(0)
+  return (chunk) => {
+    bytes = Buffer.concat([bytes, chunk])
+    while (bytes.length >= 2) {
+      const shortLength = bytes.readUInt8(1) & 0x7f
+      const maskAt = { 126: 4, 127: 10 }[shortLength] ?? 2
+      if (bytes.length < maskAt) return
+      const length = maskAt === 2 ? shortLength : maskAt === 4 ? bytes.readUInt16BE(2) : bytes.readUInt32BE(6)
+      const end = maskAt + 4 + length
+      if (bytes.length < end) return
+      if (bytes[0] === FINAL_TEXT_FRAME && length <= PING_BYTES_MAX) {
+        const unmasked = bytes
+          .subarray(maskAt + 4, end)
+          .map((byte, at) => byte ^ bytes.readUInt8(maskAt + (at % 4)))
+        onText(new TextDecoder().decode(unmasked))
+      }
+      bytes = bytes.subarray(end)
+    }
+  }
+}

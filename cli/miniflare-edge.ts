@@ -1,0 +1,221 @@
+// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and behind the gateway that gives clients
+// their addresses. `waypost/test` and `waypost dev --cloud` use it.
+
+import { readFileSync } from 'node:fs'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { MiniflareOptions } from 'miniflare'
+import {
+  type CloudOptions,
+  CONTROL_PATH,
+  type Controls,
+  type Housekeeping,
+  type PlatformOptions,
+  TICK_MS,
+  type Vars,
+} from '../protocol/testing/controls.ts'
+import { CommandError } from './command-error.ts'
+import { Gateway } from './gateway.ts'
+import { BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
+
+const CLOUD: Required<CloudOptions> = {
+  isolates: 3,
+  requestsPerIsolate: 20,
+  latencyMs: 20,
+  evictionsPerSecond: 0,
+  seed: 1,
+  plan: 'free',
+}
+const PLAIN: CloudOptions = {
+  isolates: 1,
+  requestsPerIsolate: Number.MAX_SAFE_INTEGER,
+  latencyMs: 0,
+  plan: 'paid',
+}
+
+export interface EdgeBuild {
+  readonly config: Pick<EdgeConfig, 'compatibility_date' | 'compatibility_flags' | 'durable_objects' | 'vars'>
+  /** The Worker with its object classes, bundled as CommonJS. */
+  readonly edge: string
+  /** workers/testing/platform.ts, bundled as an ES module. */
+  readonly platform: string
+}
+
+export interface EdgeOptions {
+  /** Settings and secrets, in addition to the defaults. */
+  readonly vars?: Vars
+  /** Turns on the production-like mode: several isolates, client addresses, latency and the Free plan's limits. */
+  readonly cloud?: boolean | CloudOptions
+  /** Receives each line that the edge logs. By default, they go to the terminal. */
+  readonly onLog?: (line: string) => void
+  /** Receives what a Tail Worker would: one event per invocation, with request headers redacted as on Cloudflare. */
+  readonly onTail?: (event: Readonly<Record<string, unknown>>) => void
+}
+
+export interface LaunchOptions extends EdgeOptions {
+  /** Default: the edge of this package. */
+  readonly build?: EdgeBuild
+  /** Default: any free port. */
+  readonly port?: number
+  /** Where objects are stored. Default: a temporary folder. */
+  readonly stateFolder?: string
+}
+
+export interface MiniflareEdge {
+  readonly gateway: Gateway
+  readonly controls: Controls
+  close(): Promise<void>
+}
+
+export async function startMiniflareEdge(options: LaunchOptions): Promise<MiniflareEdge> {
+  const { Miniflare } = await importMiniflare()
+  const miniflare = new Miniflare(miniflareOptions(options))
+  try {
+    const origin = await miniflare.unsafeGetDirectURL('edge')
+    const pings = new Set<Promise<unknown>>()
+    const send = (method: keyof Controls | keyof Housekeeping, ...args: unknown[]) =>
+      control(origin, method, args)
+    const gateway = new Gateway(Number(origin.port), Boolean(options.cloud), (socketId, text) => {
+      const counted = send('countPing', socketId, text).catch(report)
+      pings.add(counted)
+      void counted.then(() => pings.delete(counted))
+    })
+    await gateway.listen(options.port ?? 0)
+    let isClosed = false
+    const report = (error: unknown) => void (isClosed || process.emitWarning(error as Error))
+    void (async () => {
+      while (await sleep(TICK_MS, !isClosed, { ref: false })) await send('tick').catch(report)
+    })()
+    const methods = [
+      'advance',
+      'meters',
+      'resetMeters',
+      'requests',
+      'evict',
+      'replaceIsolates',
+      'deploy',
+      'setLimits',
+    ] as const
+    const afterPings = (method: keyof Controls) => async (argument?: unknown) => {
+      await Promise.all(pings)
+      return argument === undefined ? send(method) : send(method, argument)
+    }
+    const controls = Object.fromEntries(
+      methods.map((name) => [name, afterPings(name)]),
+    ) as unknown as Controls
+    const close = async () => {
+      if (isClosed) return
+      isClosed = true
+      gateway.close()
+      await miniflare.dispose()
+    }
+    return { gateway, controls, close }
+  } catch (error) {
+    await miniflare.dispose()
+    throw error
+  }
+}
+
+async function control(origin: URL, method: string, args: readonly unknown[]): Promise<unknown> {
+  const response = await fetch(new URL(CONTROL_PATH, origin), {
+    method: 'POST',
+    body: JSON.stringify([method, ...args]),
+  })
+  if (!response.ok) throw new Error(`The local edge failed in ${method}(): ${await response.text()}`)
+  return ((await response.json()) as { readonly result: unknown }).result
+}
+
+async function importMiniflare(): Promise<typeof import('miniflare')> {
+  try {
+    return await import('miniflare')
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
+    const { peerDependencies } = JSON.parse(readFileSync(join(BUILT_EDGE, '../../package.json'), 'utf8'))
+    const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
+    throw new CommandError('This edge runs in `miniflare`, which is not installed.', `Run \`${command}\`.`)
+  }
+}
+
+function packagedBuild(): EdgeBuild {
+  const read = (name: string) => readFileSync(join(BUILT_EDGE, name), 'utf8')
+  return { config: edgeConfig(), edge: read('test-edge.cjs'), platform: read('test-platform.mjs') }
+}
+
+function miniflareOptions(options: LaunchOptions): MiniflareOptions {
+  const { build = packagedBuild(), cloud, vars, stateFolder, onLog = console.log, onTail } = options
+  const { compatibility_date: compatibilityDate, compatibility_flags, durable_objects } = build.config
+  const classes = Object.fromEntries(
+    durable_objects.bindings.map(({ name, class_name }) => [name, class_name]),
+  )
+  const platform = {
+    ...CLOUD,
+    ...(cloud === true ? {} : cloud || PLAIN),
+    vars: { ...build.config.vars, ...vars },
+    classes,
+  }
+  const manifest = (main: string) => ({
+    mainModule: 'main.js',
+    modules: {
+      'main.js': { type: 'esm', contents: main },
+      'platform.js': { type: 'esm', contents: build.platform },
+    } as const,
+  })
+  const edge = {
+    name: 'edge',
+    compatibilityDate,
+    compatibilityFlags: [...compatibility_flags, 'unsafe_module'],
+    manifest: manifest(mainModule(build.edge, platform)),
+    env: Object.fromEntries(
+      Object.entries(classes).map(([binding, exportName]) => [
+        binding,
+        { type: 'durable-object', worker: 'edge', exportName } as const,
+      ]),
+    ),
+    exports: Object.fromEntries(
+      Object.values(classes).map((name) => [name, { type: 'durable-object', storage: 'sqlite' } as const]),
+    ),
+    tailConsumers: onTail ? [{ worker: 'tail' }] : [],
+  }
+  const receiveTail = async (request: IncomingMessage, response: ServerResponse) => {
+    for (const event of (await json(request)) as Record<string, unknown>[])
+      if (!JSON.stringify(event).includes(CONTROL_PATH)) onTail?.(event)
+    response.end()
+  }
+  const tail = {
+    name: 'tail',
+    compatibilityDate,
+    manifest: manifest(
+      `export default { tail: (events, env) => env.NODE.fetch('http://node', { method: 'POST', body: JSON.stringify(events) }) }`,
+    ),
+    env: { NODE: { type: 'node-handler', handler: receiveTail } as const },
+  }
+  return {
+    cf: false,
+    enableDevRegistry: false,
+    handleStructuredLogs: ({ message }) => onLog(message),
+    ...(stateFolder !== undefined && { resourcePersistencePath: stateFolder }),
+    // The direct socket bypasses Miniflare's development proxy, which rewrites errors and headers.
+    workers: [
+      { config: edge, dev: { unsafeDirectSockets: [{ port: 0 }] } },
+      ...(onTail ? [{ config: tail }] : []),
+    ],
+  }
+}
+
+function mainModule(edge: string, options: PlatformOptions): string {
+  return `import * as workers from 'cloudflare:workers'
+import { Platform } from './platform.js'
+const require = () => workers
+function load() {
+const module = {};
+${edge}
+return module.exports
+}
+const platform = new Platform(load, workers.env, ${JSON.stringify(options)})
+${Object.entries(options.classes)
+  .map(([binding, name]) => `export const ${name} = platform.objectClass('${binding}')`)
+  .join('\n')}
+export default { fetch: (request, env, context) => platform.fetch(request, context) }`
+}

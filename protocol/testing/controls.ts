@@ -1,0 +1,77 @@
+// What `waypost/test` in Node (cli/test-edge.ts) and the simulated platform in workerd (workers/testing) agree on.
+
+import type { Meters, Usage } from './ledger.ts'
+
+export type Vars = Readonly<Record<string, string | number>>
+
+export interface CloudOptions {
+  /** How many isolates share the Worker's requests, each with its own module state. Default: 3. */
+  readonly isolates?: number
+  /** An isolate is replaced after this many requests. Default: 20. */
+  readonly requestsPerIsolate?: number
+  /** The round-trip time of each call to an object. Default: 20. */
+  readonly latencyMs?: number
+  /** Evicts a random idle object about this many times per second, at most 10. Default: 0. */
+  readonly evictionsPerSecond?: number
+  /** Seeds the choice of isolates and of evicted objects. Default: 1. */
+  readonly seed?: number
+  /** With 'free', operations fail with Cloudflare's errors once a daily limit is used up. Default: 'free'. */
+  readonly plan?: 'free' | 'paid'
+}
+
+export interface PlatformOptions extends Required<CloudOptions> {
+  readonly vars: Vars
+  /** The class of each Durable Object binding. */
+  readonly classes: Readonly<Record<string, string>>
+}
+
+export interface RequestRecord {
+  readonly method: string
+  readonly path: string
+  readonly status: number
+  /** The longest sequence of object calls, one after the other or nested, that finished before the response. */
+  readonly chain: readonly string[]
+  /** All object calls that the request has caused so far, including parallel and background calls. */
+  readonly calls: readonly string[]
+}
+
+export interface Controls {
+  /**
+   * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients stay connected. They keep their
+   * own clocks, so what they sign afterwards looks old to the edge: start a new edge for the next test.
+   */
+  advance(ms: number): Promise<void>
+  /** Returns what Cloudflare would bill since the start or the last `resetMeters()`. Waits for object calls that are in progress. */
+  meters(): Promise<Meters>
+  /** Sets the meters to zero and clears `requests()`. */
+  resetMeters(): Promise<void>
+  /** Returns the last 1,000 requests to the Worker, with the object calls of each. */
+  requests(): Promise<readonly RequestRecord[]>
+  /**
+   * Hibernates all idle objects, or those of one class, and returns how many were running. They lose their memory and keep their sockets.
+   * As on Cloudflare, an object with a pending timer or call is not idle.
+   */
+  evict(className?: string): Promise<number>
+  /** Discards the Worker's isolates, so that the next requests start with fresh module state. */
+  replaceIsolates(): Promise<void>
+  /**
+   * Deploys with changed settings; `null` removes one. The Worker changes at once, and idle objects hibernate and keep their sockets.
+   * A busy object keeps the old settings until it is idle, and is reset after five minutes.
+   */
+  deploy(changes?: { readonly vars?: Readonly<Record<string, string | number | null>> }): Promise<void>
+  /** Replaces the plan's daily limits. `setLimits({ rowsWritten: 0 })` makes every write fail, and `setLimits({})` removes all limits. */
+  setLimits(limits: Partial<Usage>): Promise<void>
+}
+
+/** The calls that `waypost/test` makes on its own. */
+export interface Housekeeping {
+  /** Does what the platform does in the background: alarms, hibernation and random eviction. */
+  tick(): Promise<void>
+  /** Reports a short text message from a client. Objects never see the pings that the runtime answers, so they are counted this way. */
+  countPing(socketId: string, text: string): Promise<void>
+}
+
+export const TICK_MS = 100
+export const CONTROL_PATH = '/cdn-cgi/waypost-test'
+/** The response to an upgrade carries the `socketId` for `countPing` in this header. */
+export const SOCKET_HEADER = 'waypost-test-socket'

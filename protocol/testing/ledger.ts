@@ -1,0 +1,112 @@
+// Cloudflare's billing meters and the Free plan's daily limits, for the production-like mode of `waypost/test`.
+// Sources, as of 2026-12-26: developers.cloudflare.com/durable-objects/platform/pricing and /workers/platform/limits.
+
+/** Cloudflare bills this many incoming socket messages as one request. Outgoing messages are free. */
+const MESSAGES_PER_REQUEST = 20
+/** An object that is awake is billed for this much memory, whatever it uses. */
+const OBJECT_GB = 0.128
+const DAY_MS = 86_400_000
+
+/** The amounts that Cloudflare bills. */
+export interface Usage {
+  readonly workerRequests: number
+  /** Calls and alarms, plus a twentieth of the incoming socket messages and pings. */
+  readonly objectRequests: number
+  readonly objectGbSeconds: number
+  readonly rowsRead: number
+  readonly rowsWritten: number
+  /** The current size of all databases. Neither midnight nor `resetMeters()` resets it. */
+  readonly storedBytes: number
+}
+
+/** What the Free plan allows per day. The counts start again at 00:00 UTC. */
+export const FREE_PLAN: Usage = {
+  workerRequests: 100_000,
+  objectRequests: 100_000,
+  objectGbSeconds: 13_000,
+  rowsRead: 5_000_000,
+  rowsWritten: 100_000,
+  storedBytes: 5e9,
+}
+
+/** The messages that Free accounts report in public issues and logs. Cloudflare's documentation does not list them. */
+const LIMIT_ERRORS: Readonly<Record<keyof Usage, string>> = {
+  workerRequests: 'error code: 1027',
+  objectRequests: 'Exceeded allowed volume of requests in Durable Objects free tier.',
+  objectGbSeconds: 'Exceeded allowed duration in Durable Objects free tier.',
+  rowsRead: 'Exceeded allowed rows read in Durable Objects free tier.',
+  rowsWritten: 'Exceeded allowed rows written in Durable Objects free tier.',
+  storedBytes:
+    'Exceeded allowed bytes stored in Durable Objects free tier. Only writes shrinking your database size are allowed.',
+}
+
+const COUNTERS = [
+  'workerRequests',
+  'calls',
+  'alarms',
+  'socketMessages',
+  'pings',
+  'wakeUps',
+  'awakeMs',
+  'rowsRead',
+  'rowsWritten',
+  'storedBytes',
+] as const
+
+export type Counter = (typeof COUNTERS)[number]
+type Totals = Record<Counter, number>
+
+export interface Meters extends Usage, Readonly<Totals> {
+  /** Each counter by route, class or method, for example `by.calls['SignalingRoom.fetch']` and `by.pings.SignalingRoom`. */
+  readonly by: Readonly<Record<Counter, Readonly<Record<string, number>>>>
+}
+
+export class Ledger {
+  limits: Partial<Usage> = {}
+  readonly #by = eachCounter((): Record<string, number> => ({}))
+  #today = eachCounter(() => 0)
+  #day = 0
+
+  add(counter: Counter, label: string, amount: number, nowMs: number): void {
+    if (amount === 0) return
+    this.#by[counter][label] = (this.#by[counter][label] ?? 0) + amount
+    this.#totalsOfDay(nowMs)[counter] += amount
+  }
+
+  /** Returns Cloudflare's error message if today's limit for one of these meters is used up. */
+  exceeded(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
+    const used = usageOf(this.#totalsOfDay(nowMs))
+    const meter = meters.find((each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY))
+    return meter && LIMIT_ERRORS[meter]
+  }
+
+  meters(): Meters {
+    const totals = eachCounter((counter) => Object.values(this.#by[counter]).reduce((a, b) => a + b, 0))
+    return { ...totals, ...usageOf(totals), by: this.#by }
+  }
+
+  /** Starts a new measurement. What was used today still counts against the limits. */
+  reset(): void {
+    for (const counter of COUNTERS) if (counter !== 'storedBytes') this.#by[counter] = {}
+  }
+
+  #totalsOfDay(nowMs: number): Totals {
+    const day = Math.floor(nowMs / DAY_MS)
+    if (day !== this.#day) this.#today = { ...eachCounter(() => 0), storedBytes: this.#today.storedBytes }
+    this.#day = day
+    return this.#today
+  }
+}
+
+function usageOf(totals: Totals): Usage {
+  const { calls, alarms, socketMessages, pings, awakeMs } = totals
+  return {
+    ...totals,
+    objectRequests: calls + alarms + (socketMessages + pings) / MESSAGES_PER_REQUEST,
+    objectGbSeconds: (awakeMs / 1_000) * OBJECT_GB,
+  }
+}
+
+function eachCounter<Value>(valueFor: (counter: Counter) => Value): Record<Counter, Value> {
+  return Object.fromEntries(COUNTERS.map((name) => [name, valueFor(name)])) as Record<Counter, Value>
+}

@@ -1,0 +1,75 @@
+// A Worker and an object whose costs are known, for the tests of the production-like mode.
+
+import { DurableObject } from 'cloudflare:workers'
+
+interface Env {
+  readonly NOTES: DurableObjectNamespace<Notes>
+  readonly WORD: string
+}
+
+export class Notes extends DurableObject<Env> {
+  #messages = 0
+
+  override fetch(): Response {
+    const { 0: client, 1: server } = new WebSocketPair()
+    this.ctx.acceptWebSocket(server)
+    this.ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair('ping', 'pong'))
+    return new Response(null, {
+      status: 101,
+      webSocket: client,
+      headers: { 'Sec-WebSocket-Protocol': 'a-protocol' },
+    })
+  }
+
+  override webSocketMessage(socket: WebSocket): void {
+    socket.send(`${this.env.WORD} ${++this.#messages}`)
+  }
+
+  override alarm(): void {
+    this.ctx.storage.kv.put('reminded', true)
+  }
+
+  write(): number {
+    this.ctx.storage.sql.exec('CREATE TABLE IF NOT EXISTS notes (text)')
+    this.ctx.storage.sql.exec('INSERT INTO notes VALUES (1), (2), (zeroblob(100000))')
+    return this.read()
+  }
+
+  read(): number {
+    return this.ctx.storage.sql.exec('SELECT rowid FROM notes').toArray().length
+  }
+
+  remind(): Promise<void> {
+    return this.ctx.storage.setAlarm(Date.now() + 3_600_000)
+  }
+
+  linger(): void {
+    setTimeout(() => {}, 600_000)
+  }
+
+  hello(): void {}
+
+  async forward(): Promise<void> {
+    await this.env.NOTES.getByName('other').hello()
+    this.ctx.waitUntil(this.env.NOTES.getByName('background').hello())
+  }
+}
+
+let requests = 0
+
+async function answer(request: Request, env: Env, route: string): Promise<unknown> {
+  const notes = env.NOTES.getByName('notes')
+  if (route === 'count') return ++requests
+  if (route === 'who') return `${request.headers.get('CF-Connecting-IP')} ${request.cf?.country}`
+  if (route !== 'chain') return notes[route as 'write' | 'read' | 'remind' | 'linger']()
+  await Promise.all([notes.hello(), notes.hello()])
+  return notes.forward()
+}
+
+export default {
+  async fetch(request: Request, env: Env): Promise<Response> {
+    const route = new URL(request.url).pathname.slice(1)
+    if (route === 'socket') return env.NOTES.getByName('notes').fetch(request)
+    return new Response(`${await answer(request, env, route).catch(String)}`)
+  },
+}

@@ -1,0 +1,92 @@
+// Attributes the edge's work to the request, object and method that caused it, and tracks how long each object is awake.
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { type Counter, Ledger, type Usage } from '../../protocol/testing/ledger.ts'
+import { clock } from './clock.ts'
+
+/** One invocation: a request to the Worker, or an event in an object. */
+export interface Invocation {
+  readonly label: string
+  readonly object?: ObjectRecord
+  /** Shared by all invocations that the same request caused. */
+  readonly calls: string[]
+  /** The longest sequence of calls that has finished so far. */
+  chain: readonly string[]
+  subrequests: number
+}
+
+export const invocations = new AsyncLocalStorage<Invocation>()
+export const ledger = new Ledger()
+
+export function newInvocation(label: string, object?: ObjectRecord, calls: string[] = []): Invocation {
+  return { label, ...(object && { object }), calls, chain: [], subrequests: 0 }
+}
+
+export function count(counter: Counter, label: string, amount = 1): void {
+  ledger.add(counter, label, amount, Date.now())
+}
+
+export function checkLimits(...meters: readonly (keyof Usage)[]): void {
+  const message = ledger.exceeded(Date.now(), ...meters)
+  if (message !== undefined) throw new Error(message)
+}
+
+/** What the platform knows about an object. It outlives the object's instances. */
+export class ObjectRecord {
+  /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
+  version: number | undefined
+  /** Null if there is no alarm. Undefined if only workerd knows, because it was set before a restart or is being retried. */
+  alarmAtMs: number | null | undefined
+  /** The message that the runtime answers without waking the object. */
+  ping: string | undefined
+  storedBytes = 0
+  billedUntilMs = 0
+  readonly #holds = new Set<object>()
+  readonly label: string
+  readonly binding: string
+  readonly id: DurableObjectId
+
+  constructor(label: string, binding: string, id: DurableObjectId) {
+    this.label = label
+    this.binding = binding
+    this.id = id
+  }
+
+  get isBusy(): boolean {
+    return this.#holds.size > 0
+  }
+
+  /** Keeps the object awake until the returned function is called. */
+  hold(): () => void {
+    const hold = {}
+    if (!this.isBusy) this.billedUntilMs = Date.now()
+    this.#holds.add(hold)
+    return () => {
+      this.billAwakeTime()
+      this.#holds.delete(hold)
+    }
+  }
+
+  billAwakeTime(): void {
+    if (!this.isBusy) return
+    count('awakeMs', this.label, Date.now() - this.billedUntilMs)
+    this.billedUntilMs = Date.now()
+  }
+
+  /** Called when the instance is gone, and its timers and sockets with it. */
+  stopped(): void {
+    this.billAwakeTime()
+    this.#holds.clear()
+    this.version = undefined
+  }
+}
+
+// An object cannot hibernate while it has a pending timer, or a socket that it accepted without the hibernation API.
+clock.onTimer = () => invocations.getStore()?.object?.hold()
+const { accept } = WebSocket.prototype
+WebSocket.prototype.accept = function (...options) {
+  accept.apply(this, options)
+  const release = clock.onTimer()
+  if (release !== undefined)
+    for (const end of ['close', 'error'] as const) this.addEventListener(end, release)
+}

@@ -1,0 +1,204 @@
+// Stands between the edge and its Durable Objects. Callers get namespaces that count, delay and limit each call. workerd gets host
+// classes, which create the edge's real object from the current deployment and meter every event that they pass on to it.
+
+import { DurableObject } from 'cloudflare:workers'
+import { parseBookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { type PlatformOptions, SOCKET_HEADER } from '../../protocol/testing/controls.ts'
+import {
+  checkLimits,
+  count,
+  type Invocation,
+  invocations,
+  newInvocation,
+  ObjectRecord,
+} from './accounting.ts'
+import { clock, system } from './clock.ts'
+import { intercept, meterStorage } from './storage.ts'
+
+/** How many calls to objects one invocation may make. */
+const SUBREQUESTS_MAX = { free: 1_000, paid: 10_000 }
+const CALL_HEADER = 'waypost-test-call'
+
+export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHost>>>
+type Instance = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
+export type ObjectClass = new (ctx: DurableObjectState, env: object) => Instance
+
+/** By object id. */
+export const objects = new Map<string, ObjectRecord>()
+/** The calls in progress, by the id that travels with each. */
+export const callsInProgress = new Map<string, Invocation>()
+let lastCallId = 0
+
+function recordOf(className: string, binding: string, id: DurableObjectId): ObjectRecord {
+  const service = className === 'Bookkeeper' ? parseBookkeeperName(id.name ?? '').service : ''
+  const record =
+    objects.get(`${id}`) ?? new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
+  objects.set(`${id}`, record)
+  return record
+}
+
+/** Returns the bindings that the edge sees in place of workerd's. */
+export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptions): object {
+  const metered = ([binding, className]: [string, string]) => {
+    const namespace = namespaces[binding] as Namespaces[string]
+    const get = (id: DurableObjectId) => {
+      const target = { stub: namespace.get(id), object: recordOf(className, binding, id) }
+      const method = (name: string | symbol) =>
+        typeof name === 'string' && name !== 'then'
+          ? (...args: unknown[]) => callObject(target, name, args, options)
+          : undefined
+      return new Proxy({}, { get: (_, name) => method(name) })
+    }
+    const idFromName = (name: string) => namespace.idFromName(name)
+    const getByName = (name: string) => get(idFromName(name))
+    return [binding, { [Symbol.toStringTag]: 'DurableObjectNamespace', get, getByName, idFromName }]
+  }
+  return Object.fromEntries(Object.entries(options.classes).map(metered))
+}
+
+async function callObject(
+  { stub, object }: { readonly stub: DurableObjectStub<ObjectHost>; readonly object: ObjectRecord },
+  method: string,
+  args: readonly unknown[],
+  { latencyMs, plan }: PlatformOptions,
+): Promise<unknown> {
+  const caller = invocations.getStore() ?? newInvocation('unknown')
+  if (++caller.subrequests > SUBREQUESTS_MAX[plan])
+    throw new Error('Too many API requests by single worker invocation.')
+  checkLimits('objectRequests', 'objectGbSeconds')
+  // A Bookkeeper's `run` takes the name of its service's method.
+  const callee = newInvocation(`${object.label}.${method === 'run' ? args[0] : method}`, object, caller.calls)
+  const callId = `${++lastCallId}`
+  const chainBefore = caller.chain
+  const release = caller.object?.hold()
+  count('calls', callee.label)
+  caller.calls.push(callee.label)
+  callsInProgress.set(callId, callee)
+  let nestedChain: readonly string[] = []
+  try {
+    if (latencyMs > 0) await system.sleep(latencyMs / 2)
+    const answer = await (method === 'fetch'
+      ? fetchObject(stub, callId, args)
+      : stub.invoke(callId, method, args))
+    nestedChain = callee.chain
+    if (latencyMs > 0) await system.sleep(latencyMs / 2)
+    return answer
+  } finally {
+    const chain = [...chainBefore, callee.label, ...nestedChain]
+    if (chain.length > caller.chain.length) caller.chain = chain
+    callsInProgress.delete(callId)
+    release?.()
+  }
+}
+
+function fetchObject(stub: Fetcher, callId: string, args: readonly unknown[]): Promise<Response> {
+  const request = new Request(...(args as [Request, RequestInit?]))
+  request.headers.set(CALL_HEADER, callId)
+  return stub.fetch(request)
+}
+
+export interface ObjectCode {
+  readonly className: string
+  readonly binding: string
+  readonly Class: ObjectClass
+  readonly env: object
+  readonly version: number
+}
+
+export class ObjectHost extends DurableObject {
+  readonly #object: ObjectRecord
+  readonly #instance: Instance
+
+  constructor(ctx: DurableObjectState, { className, binding, Class, env, version }: ObjectCode) {
+    super(ctx, {})
+    const object = recordOf(className, binding, ctx.id)
+    object.stopped()
+    object.version = version
+    count('wakeUps', object.label)
+    meterStorage(ctx.storage, object)
+    watchContext(ctx, object)
+    this.#object = object
+    this.#instance = invocations.run(
+      newInvocation(`${object.label}.constructor`, object),
+      () => new Class(ctx, env),
+    )
+  }
+
+  invoke(callId: string, method: string, args: readonly unknown[]): Promise<unknown> {
+    if (this.#instance[method] === undefined)
+      throw new TypeError(`The RPC receiver does not implement the method "${method}".`)
+    return this.#dispatch(method, args, callId)
+  }
+
+  override async fetch(request: Request): Promise<Response> {
+    const response = (await this.#dispatch('fetch', [request], request.headers.get(CALL_HEADER))) as Response
+    if (response.webSocket) response.headers.set(SOCKET_HEADER, `${this.ctx.id}`)
+    return response
+  }
+
+  override async webSocketMessage(...args: unknown[]): Promise<void> {
+    checkLimits('objectRequests', 'objectGbSeconds')
+    count('socketMessages', this.#object.label)
+    await this.#dispatch('webSocketMessage', args)
+  }
+
+  override async webSocketClose(...args: unknown[]): Promise<void> {
+    await this.#dispatch('webSocketClose', args)
+  }
+
+  override async webSocketError(...args: unknown[]): Promise<void> {
+    await this.#dispatch('webSocketError', args)
+  }
+
+  override async alarm(...args: unknown[]): Promise<void> {
+    if (this.#object.alarmAtMs === null) return
+    this.#object.alarmAtMs = null
+    try {
+      checkLimits('objectRequests', 'objectGbSeconds')
+      count('alarms', this.#object.label)
+      await this.#dispatch('alarm', args)
+    } catch (error) {
+      this.#object.alarmAtMs ??= undefined
+      throw error
+    }
+  }
+
+  /** Runs an alarm that a jump of the clock made due. workerd's own alarm is still set for the time before the jump. */
+  async runDueAlarm(): Promise<void> {
+    if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) return
+    void this.ctx.storage.deleteAlarm()
+    this.#object.alarmAtMs = undefined
+    await this.alarm()
+  }
+
+  reset(): void {
+    this.ctx.abort('Durable Object reset because its code was updated.')
+  }
+
+  async #dispatch(method: string, args: readonly unknown[], callId?: string | null): Promise<unknown> {
+    const object = this.#object
+    const invocation = callsInProgress.get(callId ?? '') ?? newInvocation(`${object.label}.${method}`, object)
+    const release = object.hold()
+    try {
+      return await invocations.run(invocation, () => this.#instance[method]?.(...args))
+    } finally {
+      release()
+    }
+  }
+}
+
+function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
+  intercept(ctx, 'waitUntil', (waitUntil, work: unknown) =>
+    waitUntil(Promise.resolve(work).finally(object.hold())),
+  )
+  intercept(ctx, 'setWebSocketAutoResponse', (set, pair?: WebSocketRequestResponsePair) => {
+    object.ping = pair?.request
+    set(pair)
+  })
+  // A connected client would have kept sending pings during a jump of the clock.
+  intercept(ctx, 'getWebSocketAutoResponseTimestamp', (get, socket: WebSocket) => {
+    const pingedAt = get(socket) as Date | null
+    const atMs = Math.max(pingedAt ? pingedAt.getTime() + clock.aheadMs : 0, clock.jumpedAtMs)
+    return atMs === 0 ? null : new Date(atMs)
+  })
+}

@@ -1,0 +1,247 @@
+// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd and wraps the unchanged edge.
+//
+// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function evaluates all of its modules again. That
+// is an "isolate" here: it has its own module state, but shares one V8 heap, one clock and one ledger with the others. So isolates can be
+// created without limit, and a deploy is just a new set of isolates with other settings, while workerd keeps the objects' sockets.
+// Eviction is workerd's own. Node controls all of this through requests to CONTROL_PATH.
+
+import unsafe from 'workerd:unsafe'
+import {
+  CONTROL_PATH,
+  type Controls,
+  type Housekeeping,
+  type PlatformOptions,
+  type RequestRecord,
+  TICK_MS,
+} from '../../protocol/testing/controls.ts'
+import { FREE_PLAN, type Meters, type Usage } from '../../protocol/testing/ledger.ts'
+import { count, invocations, ledger, newInvocation, type ObjectRecord } from './accounting.ts'
+import { clock, system } from './clock.ts'
+import {
+  callsInProgress,
+  meteredNamespaces,
+  type Namespaces,
+  type ObjectClass,
+  ObjectHost,
+  objects,
+} from './objects.ts'
+
+/** Cloudflare hibernates an object after this much idle time. workerd does too, but it does not notice jumps of the clock. */
+const HIBERNATE_AFTER_MS = 10_000
+/** `max_delay` of the deferred code update strategy in wrangler.toml. */
+const UPDATE_DELAY_MS = 300_000
+/** A call that takes longer is waiting for something, or belongs to a request that was cancelled. */
+const SETTLE_MS = 2_000
+const REQUESTS_KEPT = 1_000
+
+type EdgeModule = Readonly<Record<string, unknown>> & {
+  readonly default: { fetch(request: Request, env: object, context: ExecutionContext): Promise<Response> }
+}
+
+interface Isolate {
+  readonly module: EdgeModule
+  readonly env: object
+  requests: number
+}
+
+export class Platform implements Controls, Housekeeping {
+  readonly #load: () => EdgeModule
+  readonly #options: PlatformOptions
+  readonly #namespaces: Namespaces
+  readonly #vars: Map<string, string | number>
+  #workerIsolates: (Isolate | undefined)[] = []
+  #objectIsolate: Isolate | undefined
+  /** When each deployment was replaced. The length is the current version. */
+  readonly #replacedAtMs: number[] = []
+  #requests: RequestRecord[] = []
+  readonly #randomIsolate: () => number
+  readonly #randomEviction: () => number
+
+  constructor(load: () => EdgeModule, namespaces: Namespaces, options: PlatformOptions) {
+    this.#load = load
+    this.#namespaces = namespaces
+    this.#options = options
+    this.#vars = new Map(Object.entries(options.vars))
+    this.#randomIsolate = seeded(options.seed)
+    this.#randomEviction = seeded(options.seed)
+    ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
+  }
+
+  /** Returns the class that workerd runs for a binding. */
+  objectClass(binding: string): unknown {
+    const className = this.#options.classes[binding] ?? ''
+    const currentCode = () => {
+      this.#objectIsolate ??= this.#newIsolate()
+      const { module, env } = this.#objectIsolate
+      const Class = module[className] as ObjectClass
+      return { className, binding, Class, env, version: this.#replacedAtMs.length }
+    }
+    return class extends ObjectHost {
+      constructor(ctx: DurableObjectState) {
+        super(ctx, currentCode())
+      }
+    }
+  }
+
+  async fetch(request: Request, context: ExecutionContext): Promise<Response> {
+    const { pathname: path } = new URL(request.url)
+    if (path === CONTROL_PATH) return this.#control(request)
+    const refusal = ledger.exceeded(Date.now(), 'workerRequests')
+    if (refusal !== undefined) return new Response(refusal, { status: 429 })
+    const { method } = request
+    const invocation = newInvocation(`${method} ${path.split('/', 3).join('/')}`)
+    count('workerRequests', invocation.label)
+    const { module, env } = this.#chooseIsolate()
+    const response = await invocations.run(invocation, () => module.default.fetch(request, env, context))
+    const { chain, calls } = invocation
+    if (this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_KEPT)
+      this.#requests.shift()
+    return response
+  }
+
+  async advance(ms: number): Promise<void> {
+    await settle()
+    const untilMs = Date.now() + ms
+    for (let atMs = 0; atMs < untilMs; ) {
+      const alarms = Array.from(objects.values(), ({ alarmAtMs }) => alarmAtMs ?? untilMs)
+      atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
+      await clock.jumpTo(atMs)
+      await this.#catchUp()
+      await settle()
+    }
+  }
+
+  async meters(): Promise<Meters> {
+    await settle()
+    for (const object of objects.values()) object.billAwakeTime()
+    return ledger.meters()
+  }
+
+  async resetMeters(): Promise<void> {
+    await this.meters()
+    ledger.reset()
+    this.#requests = []
+  }
+
+  async requests(): Promise<readonly RequestRecord[]> {
+    await settle()
+    return this.#requests
+  }
+
+  async evict(className?: string): Promise<number> {
+    await settle()
+    return this.#hibernate(({ label }) => className === undefined || `${label}#`.startsWith(`${className}#`))
+  }
+
+  async replaceIsolates(): Promise<void> {
+    this.#workerIsolates = []
+  }
+
+  async deploy({ vars = {} }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
+    await settle()
+    for (const [name, value] of Object.entries(vars))
+      if (value === null) this.#vars.delete(name)
+      else this.#vars.set(name, value)
+    this.#replacedAtMs.push(Date.now())
+    this.#workerIsolates = []
+    this.#objectIsolate = undefined
+    await this.#catchUp()
+  }
+
+  async setLimits(limits: Partial<Usage>): Promise<void> {
+    ledger.limits = limits
+  }
+
+  async tick(): Promise<void> {
+    await this.#catchUp()
+    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) return
+    const idle = [...objects.values()].filter(isIdle)
+    const chosen = idle[Math.floor(this.#randomEviction() * idle.length)]
+    await this.#hibernate((object) => object === chosen)
+  }
+
+  async countPing(socketId: string, text: string): Promise<void> {
+    const object = objects.get(socketId)
+    if (object?.ping === text) count('pings', object.label)
+  }
+
+  async #control(request: Request): Promise<Response> {
+    const [method, ...args] = await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
+    return Response.json({ result: await Reflect.apply(this[method], this, args) })
+  }
+
+  #newIsolate(): Isolate {
+    // Yjs marks the global object, and warns if it is evaluated a second time.
+    Reflect.deleteProperty(globalThis, '__ $YJS$ __')
+    const vars = Object.fromEntries(Array.from(this.#vars, ([name, value]) => [name, `${value}`]))
+    return {
+      module: this.#load(),
+      env: { ...vars, ...meteredNamespaces(this.#namespaces, this.#options) },
+      requests: 0,
+    }
+  }
+
+  #chooseIsolate(): Isolate {
+    const slot = Math.floor(this.#randomIsolate() * this.#options.isolates)
+    const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
+    this.#workerIsolates[slot] = ++isolate.requests < this.#options.requestsPerIsolate ? isolate : undefined
+    return isolate
+  }
+
+  /** Does what has become due by the test's clock: hibernation, code updates and alarms. */
+  async #catchUp(): Promise<void> {
+    const outdatedSinceMs = ({ version }: ObjectRecord) =>
+      this.#replacedAtMs[version ?? -1] ?? Number.POSITIVE_INFINITY
+    await this.#hibernate(
+      (object) => Math.min(object.billedUntilMs + HIBERNATE_AFTER_MS, outdatedSinceMs(object)) <= Date.now(),
+    )
+    for (const object of objects.values()) {
+      if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
+        // The call fails with the reset that it causes.
+        await this.#stubOf(object)
+          .reset()
+          .catch(() => object.stopped())
+      }
+      if (clock.aheadMs > 0 && (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now())
+        await this.#stubOf(object).runDueAlarm()
+    }
+  }
+
+  async #hibernate(isChosen: (object: ObjectRecord) => boolean): Promise<number> {
+    let evicted = 0
+    for (const object of objects.values()) {
+      if (!isIdle(object) || !isChosen(object)) continue
+      object.stopped()
+      try {
+        await unsafe.evict(this.#stubOf(object))
+        evicted++
+      } catch (error) {
+        // workerd may have hibernated the object already.
+        if (!`${error}`.includes('not currently running')) throw error
+      }
+    }
+    return evicted
+  }
+
+  #stubOf({ binding, id }: ObjectRecord): DurableObjectStub<ObjectHost> {
+    return (this.#namespaces[binding] as Namespaces[string]).get(id)
+  }
+}
+
+const isIdle = ({ version, isBusy }: ObjectRecord) => version !== undefined && !isBusy
+
+/** Waits until no call to an object is in progress. */
+async function settle(): Promise<void> {
+  const deadlineMs = system.now() + SETTLE_MS
+  while (callsInProgress.size > 0 && system.now() < deadlineMs) await system.sleep(2)
+  callsInProgress.clear()
+}
+
+/** Returns a generator of numbers from 0 to below 1: a linear congruential generator with the constants of Numerical Recipes. */
+function seeded(seed: number): () => number {
+  let state = Math.imul(seed, 0x9e3779b9)
+  return () => {
+    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0
+    return state / 2 ** 32
+  }
+}

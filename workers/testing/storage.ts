@@ -1,0 +1,103 @@
+// Meters the storage of one object, enforces the plan's storage limits, and keeps the object's alarm on the test's clock.
+// SQL rows are counted by workerd itself. Key-value operations count one row per key, and `setAlarm()` counts one written row.
+
+import { checkLimits, count, invocations, ledger, type ObjectRecord } from './accounting.ts'
+import { clock } from './clock.ts'
+
+type Method = (...args: unknown[]) => unknown
+type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
+
+/** Replaces a method of one object by a function that receives the original call. */
+export function intercept(target: object, name: string, around: (call: Method, ...args: never[]) => unknown) {
+  const methods = target as Record<string, Method>
+  const original = (methods[name] as Method).bind(target)
+  methods[name] = (...args) => around(original, ...(args as never[]))
+}
+
+export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord): void {
+  const measureSize = () => {
+    const bytes = storage.sql.databaseSize
+    // An object that has never written has one empty page here, and no database on Cloudflare.
+    const storedBytes = bytes > 4_096 ? bytes : 0
+    count('storedBytes', object.label, storedBytes - object.storedBytes)
+    object.storedBytes = storedBytes
+  }
+  const bill: Bill = (counter, rows) => {
+    const label = invocations.getStore()?.label ?? object.label
+    // A cursor knows its rows only after the caller has read it.
+    queueMicrotask(() => {
+      count(counter, label, rows())
+      if (counter === 'rowsWritten' && rows() > 0) measureSize()
+    })
+  }
+  meterSql(storage, bill)
+  for (const store of [storage, storage.kv]) meterKeys(store, bill)
+  intercept(storage, 'deleteAll', async (deleteAll) => {
+    await deleteAll()
+    object.alarmAtMs = null
+    measureSize()
+  })
+  intercept(storage, 'getAlarm', async (get) => (object.alarmAtMs === undefined ? get() : object.alarmAtMs))
+  intercept(storage, 'setAlarm', (setAlarm, at: number | Date) => {
+    checkLimits('rowsWritten')
+    bill('rowsWritten', () => 1)
+    object.alarmAtMs = Number(at)
+    return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
+  })
+  intercept(storage, 'deleteAlarm', (deleteAlarm) => {
+    object.alarmAtMs = null
+    return deleteAlarm()
+  })
+}
+
+function meterSql(storage: DurableObjectStorage, bill: Bill): void {
+  intercept(storage.sql, 'exec', (exec, ...args: unknown[]) => {
+    checkLimits('rowsRead')
+    const run = () => exec(...args) as SqlStorageCursor<never>
+    // Only running a statement shows whether it writes. The transaction undoes one that may not.
+    const runWithinLimits = () => {
+      const bytesBefore = storage.sql.databaseSize
+      const cursor = run()
+      if (cursor.rowsWritten > 0) checkLimits('rowsWritten')
+      if (storage.sql.databaseSize > bytesBefore) checkLimits('storedBytes')
+      return cursor
+    }
+    const isLimited = ledger.exceeded(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
+    const cursor = isLimited ? storage.transactionSync(runWithinLimits) : run()
+    bill('rowsRead', () => cursor.rowsRead)
+    bill('rowsWritten', () => cursor.rowsWritten)
+    return cursor
+  })
+}
+
+function meterKeys(store: object, bill: Bill): void {
+  const operations = [
+    ['get', 'rowsRead'],
+    ['put', 'rowsWritten', 'storedBytes'],
+    ['delete', 'rowsWritten'],
+  ] as const
+  for (const [name, counter, ...otherLimits] of operations)
+    intercept(store, name, (call, keys: string | object, ...rest: unknown[]) => {
+      checkLimits(counter, ...otherLimits)
+      const result = call(keys, ...rest)
+      const foundNothing = name === 'delete' && result === false
+      if (!foundNothing) bill(counter, () => (typeof keys === 'string' ? 1 : Object.keys(keys).length))
+      return result
+    })
+  intercept(store, 'list', (list, options: unknown) => {
+    checkLimits('rowsRead')
+    const listed = list(options) as Iterable<unknown> | Promise<Map<string, unknown>>
+    if (listed instanceof Promise) {
+      return listed.then((entries) => {
+        bill('rowsRead', () => entries.size)
+        return entries
+      })
+    }
+    return (function* () {
+      for (const entry of listed) {
+        bill('rowsRead', () => 1)
+        yield entry
+      }
+    })()
+  })
+}
