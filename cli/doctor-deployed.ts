@@ -4,7 +4,7 @@ import { get as httpGet } from 'node:http'
 import { get as httpsGet } from 'node:https'
 import { AdminApi, findAdminToken } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { askEdge, meet, turnState } from './doctor.ts'
+import { askEdge, askHealth, meet, QUOTA_ADVICE, turnState } from './doctor.ts'
 import { type Row, siteRows } from './doctor-site.ts'
 
 const CONNECTIONS = 20
@@ -107,23 +107,16 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
 }
 
 async function healthRow(edge: string): Promise<Row> {
-  const answer = await fetch(new URL('health', edge), { signal: AbortSignal.timeout(TIMEOUT_MS) })
-    .then((response) => response.json() as Promise<{ objects?: Record<string, { ok: boolean }> }>)
-    .catch(() => undefined)
-  const classes = Object.entries(answer?.objects ?? {})
-  const failing = classes.flatMap(([name, { ok }]) => (ok ? [] : [name]))
+  const { status = 'no answer', reason } = (await askHealth(edge)) ?? {}
   return {
     name: `health of ${edge}`,
-    goal: 'an object of each class answers',
-    figure:
-      classes.length === 0
-        ? 'no answer'
-        : failing.length === 0
-          ? `all ${classes.length} classes answer`
-          : `no answer from ${failing.join(', ')}`,
-    state: classes.length > 0 && failing.length === 0 ? 'met' : 'missed',
+    goal: 'its objects answer, and it has quota left',
+    figure: reason === undefined ? status : `${status}: ${reason}`,
+    state: status === 'ok' ? 'met' : 'missed',
     advice:
-      'Read the log of that Worker, and see cloudflarestatus.com. Remove an edge that is gone from EDGES.',
+      status === 'quota'
+        ? QUOTA_ADVICE
+        : 'Read the log of that Worker, and see cloudflarestatus.com. Remove an edge that is gone from EDGES.',
   }
 }
 

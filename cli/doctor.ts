@@ -30,6 +30,7 @@ export async function doctor(url: string): Promise<void> {
   const { bootstrap, roundTripMs, clockOffMs } = await askEdge(base)
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
+  await checkQuota(base)
   const { messageMs, turn } = await meet(base)
   say('Message', `arrived in ${messageMs} ms, from one client here to another`)
   say('TURN', await turnState(turn))
@@ -60,6 +61,22 @@ async function natState(iceServers: Bootstrap['iceServers']): Promise<string> {
 
 function say(what: string, text: string): void {
   process.stdout.write(`  ${what.padEnd(8)} ${text}.\n`)
+}
+
+export const QUOTA_ADVICE =
+  'Daily quotas start again at 00:00 UTC. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in docs/operations.md.'
+
+/** Resolves to undefined if /health gives no answer. */
+export function askHealth(base: URL | string) {
+  return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    .then((response) => response.json() as Promise<{ readonly status?: string; readonly reason?: string }>)
+    .catch(() => undefined)
+}
+
+async function checkQuota(base: URL): Promise<void> {
+  const health = await askHealth(base)
+  if (health?.status === 'quota')
+    throw new CommandError(`The edge is out of quota: ${health.reason}.`, QUOTA_ADVICE)
 }
 
 export async function askEdge(base: URL) {
@@ -118,7 +135,9 @@ export async function meet(base: URL) {
   } catch (error) {
     throw new CommandError(
       `The edge answers, but no message arrives: ${(error as Error).message}`,
-      'A proxy or firewall may block both WebSockets and event streams. Try another network.',
+      (error as { code?: string }).code === 'quota'
+        ? QUOTA_ADVICE
+        : 'A proxy or firewall may block both WebSockets and event streams. Try another network.',
     )
   }
 }

@@ -100,6 +100,8 @@ function showHealth(health: Health): void {
       return setPill(pill, 'good', `Edge up · ${milliseconds(health.roundTripMs)} ms`)
     case 'degraded':
       return setPill(pill, 'relay', 'Edge degraded')
+    case 'quota':
+      return setPill(pill, 'bad', 'Quota used up')
     case 'down':
       return setPill(pill, 'bad', 'Edge not reachable')
   }

@@ -266,7 +266,8 @@ function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' 
     ...(retryAfterMs > 0 && { retryAfterMs }),
     ...(reason === 'expired' && { hint: EXPIRED_HINT }),
   }
-  return { kind: 'refused', error: new WaypostError('not-allowed', `the DHT refused: ${reason}`, options) }
+  const code = reason === 'quota' ? reason : 'not-allowed'
+  return { kind: 'refused', error: new WaypostError(code, `the DHT refused: ${reason}`, options) }
 }
 
 function dropOf(why: DhtRefusal): DhtDrop {

@@ -21,6 +21,8 @@ export class Keeper {
   readonly #host: FeatureHost
   readonly #duties: Duties
   readonly #bytesMax: number
+  /** The last known sizes of documents. One that outgrew the limit is opened again only when it fits. */
+  readonly #documentBytes = new Map<string, number>()
   /** Content is fetched one after the other, so that each sees the space that is left. */
   #fetching: Promise<unknown> = Promise.resolve()
 
@@ -62,33 +64,41 @@ export class Keeper {
     }
   }
 
+  #usedBesides(name: string): number {
+    return this.#duties.status.reduce((sum, duty) => sum + (duty.name === name ? 0 : duty.bytes), 0)
+  }
+
   #checkSpace(name: string, bytes: number): void {
-    const used = this.#duties.status.reduce((sum, duty) => sum + (duty.name === name ? 0 : duty.bytes), 0)
+    const used = this.#usedBesides(name)
     if (used + bytes <= this.#bytesMax) return
     const problem = `${used} bytes are kept, and ${bytes} more exceed the limit of ${this.#bytesMax / MB} MB`
     throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
 
   async #keepDocument(link: string, name: string): Promise<RunningDuty> {
-    this.#checkSpace(name, 1)
+    this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, link)
     if (document.problem === 'removed') {
       await document.close()
       throw new Error('an admin of the document has removed this peer')
     }
-    let bytes: number | undefined
+    let hasChanged = true
     document.doc.on('update', () => {
-      bytes = undefined
+      hasChanged = true
     })
+    const bytes = () => {
+      if (hasChanged) this.#documentBytes.set(name, encodeStateAsUpdate(document.doc).length)
+      hasChanged = false
+      return this.#documentBytes.get(name) ?? 0
+    }
+    let isOver = false
     return {
       isOver: () => {
-        if (document.problem === 'removed') void document.close()
-        return document.problem === 'removed'
+        isOver ||= document.problem === 'removed' || this.#usedBesides(name) + bytes() > this.#bytesMax
+        if (isOver) void document.close()
+        return isOver
       },
-      bytes: () => {
-        bytes ??= encodeStateAsUpdate(document.doc).length
-        return bytes
-      },
+      bytes,
       stop: () => document.close(),
     }
   }

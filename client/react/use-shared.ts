@@ -120,7 +120,7 @@ function acquire<Resource extends Closable>(
 }
 
 /** Failures after which the same call may succeed. */
-const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited']
+const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
 /** Repeats `open` with backoff until it succeeds or fails for good. `open` rejects once the signal has aborted. */
 async function keepTrying<Resource>(open: () => Promise<Resource>, signal: AbortSignal): Promise<Resource> {

@@ -1,9 +1,9 @@
 // Whether the edge answers. Asks /health again and again while the page is visible.
 
-/** `degraded`: the edge answers, but does not reach all of its objects. */
+/** `degraded`: the edge answers, but does not reach all of its objects. `quota`: a budget or a limit of its plan is used up. */
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
-  | { readonly kind: 'degraded' }
+  | { readonly kind: 'degraded' | 'quota' }
   | { readonly kind: 'down' }
 
 const EVERY_MS = 10_000
@@ -38,7 +38,7 @@ async function ask(): Promise<void> {
   const health = await readHealth()
   isAsking = false
   listener(health)
-  plan(health.kind === 'up' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
+  plan(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
 }
 
 async function readHealth(): Promise<Health> {
@@ -47,6 +47,7 @@ async function readHealth(): Promise<Health> {
     const response = await fetch('health', { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) })
     const { status } = (await response.json()) as { status?: unknown }
     if (status === 'ok') return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
+    if (status === 'quota') return { kind: status }
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

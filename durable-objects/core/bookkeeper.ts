@@ -2,9 +2,13 @@
 // protocol/core/bookkeeper.ts explains how callers reach them.
 
 import { parseBookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { BudgetKeeper } from './budget-keeper.ts'
 import { EdgeObject } from './edge-object.ts'
+import type { ObjectFeature } from './feature.ts'
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
+
+const CORE: ObjectFeature = { name: 'core', services: { budget: BudgetKeeper } }
 
 export class Bookkeeper extends EdgeObject<unknown> {
   #service: Methods | undefined
@@ -27,7 +31,9 @@ export class Bookkeeper extends EdgeObject<unknown> {
   #started(): Methods {
     if (this.#service !== undefined) return this.#service
     const { service, name } = parseBookkeeperName(this.ctx.id.name ?? '')
-    const Service = EdgeObject.features.find(({ services }) => services?.[service])?.services?.[service]
+    const Service = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])?.services?.[
+      service
+    ]
     if (Service === undefined) throw new TypeError(`no enabled feature has the service '${service}'`)
     this.#service = new Service(this.ctx, this.env as never, name) as Methods
     return this.#service

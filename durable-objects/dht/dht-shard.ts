@@ -1,6 +1,7 @@
 // The Durable Object of a DHT shard. It gives the shard machine (protocol/dht/shard/machine.ts) its storage, sends its messages to the
 // parent shard, and sets its alarm. The platform sends answers only after the writes before them are on the disk.
 
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import { registryObjectName } from '../../protocol/core/registries.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
 import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
@@ -45,6 +46,8 @@ export class DhtShard extends EdgeObject<Settings> {
   #monitor: ShardMonitor | undefined
   #asked = 0
   #storeFailures = 0
+  /** Set if Cloudflare refused a write of the current call. The Worker then names that cause. */
+  #quotaError: unknown
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
@@ -59,10 +62,12 @@ export class DhtShard extends EdgeObject<Settings> {
   /** Writes verified records in order, in one transaction. */
   ask(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]> {
     this.#asked += requests.length
-    return new Promise((resolve) => {
+    this.#quotaError = undefined
+    return new Promise((resolve, reject) => {
       const answered = (answers: readonly ShardAnswer[]) => {
         this.#answered(requests, answers)
-        resolve(answers)
+        if (this.#quotaError === undefined) resolve(answers)
+        else reject(this.#quotaError)
       }
       this.#receive({ kind: 'asked', origin: answered, requests })
     })
@@ -146,6 +151,7 @@ export class DhtShard extends EdgeObject<Settings> {
         return void this.#tellParent(effect.parent, effect.prefixes)
       case 'storeFailed':
         this.#storeFailures++
+        if (quotaProblemOf(effect.error) !== undefined) this.#quotaError = effect.error
         return
     }
   }

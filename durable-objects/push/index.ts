@@ -42,7 +42,8 @@ class Pusher implements ObjectPart {
   /** Replaces the subscription, or deletes it. The Worker has checked the owner and the address. */
   ask(subscription: Subscription | null): void {
     if (subscription === null) this.#ctx.storage.kv.delete(KEY)
-    else if (this.#stored?.endpoint !== subscription.endpoint) this.#store(subscription, 0)
+    else if (this.#stored?.endpoint !== subscription.endpoint)
+      this.#store(subscription, this.#stored?.quietUntilMs ?? 0)
   }
 
   hear(event: string): void {

@@ -12,6 +12,7 @@ export const HINTS = {
   'wrong-password': 'Join with its `password`.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
+  quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise it.',
   'too-large': 'Send less at once, or use `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable': 'The peer is offline. With an `identity`, `waypost.channel` leaves it mail.',

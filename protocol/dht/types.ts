@@ -16,6 +16,7 @@ export const DHT_REFUSALS = [
   'rate-limited', // too many requests; retry after says when
   'busy', // the shard is overloaded
   'internal', // the edge failed; try again
+  'quota', // a storage budget of the edge, or a limit of its plan, is used up
 ] as const
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]

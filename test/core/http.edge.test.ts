@@ -5,6 +5,7 @@ import { VERSION } from '../../protocol/core/version.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'
+import { ADMIN, administered } from '../support/edge/admin.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { deployedWith } from './rooms.edge.ts'
 
@@ -21,13 +22,26 @@ const ask = async (path: string, init?: RequestInit) => {
 const CLASSES = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
 
 describe('GET /health', () => {
-  it('GET /health: answers if the edge and each class of its objects work', async () => {
-    const { status, headers, body } = await ask('/health')
+  it('GET /health: gives an anonymous caller the status alone', async () => {
+    expect((await ask('/health')).body).toEqual({
+      status: 'ok',
+      version: VERSION,
+      uptimeMs: expect.any(Number),
+    })
+  })
+
+  it('GET /health: reaches an object of each class for an administrator', async () => {
+    const { status, headers, body } = await administered(() => ask('/health', { headers: ADMIN }))
     expect(status).toBe(200)
     expect(body).toEqual({
       status: 'ok',
       version: VERSION,
       uptimeMs: expect.any(Number),
+      budget: {
+        rowsToday: expect.any(Number),
+        bytesToday: expect.any(Number),
+        storedBytes: expect.any(Number),
+      },
       objects: Object.fromEntries(CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }])),
     })
     expect(headers.get('Cache-Control')).toBe('no-store')

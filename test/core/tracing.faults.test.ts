@@ -112,10 +112,10 @@ const PARENT = '00f067aa0ba902b7'
 describe('traced request', () => {
   it('traced request: is exported in the trace of the client, with spans for all calls and objects', async () => {
     const traceId = newTrace()
-    const headers = { traceparent: `00-${traceId}-${PARENT}-01` }
+    const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
     const classes = Object.keys(objects).sort()
-    const spans = await spansOfTrace(traceId, 1 + 2 * classes.length)
+    const spans = await spansOfTrace(traceId, 3 + 2 * classes.length)
     for (const span of spans) expectSound(span)
     const [own, ...rest] = spans
     const [calls, work] = [3, 2].map((kind) => rest.filter((span) => span.kind === kind)) as [Span[], Span[]]
@@ -125,9 +125,13 @@ describe('traced request', () => {
       parentSpanId: PARENT,
       status: { code: 0 },
     })
-    expect(calls.map(({ name }) => name).sort()).toEqual(classes.map((name) => `${name}.probe`))
+    expect(calls.map(({ name }) => name).sort()).toEqual(
+      [...classes.map((name) => `${name}.probe`), 'Bookkeeper.run'].sort(),
+    )
     for (const { parentSpanId } of calls) expect(parentSpanId).toBe(own?.spanId)
-    expect(work.map(({ name }) => name).sort()).toEqual(classes.map((name) => `${name} answers probe`))
+    expect(work.map(({ name }) => name).sort()).toEqual(
+      [...classes.map((name) => `${name} answers probe`), 'Bookkeeper answers run'].sort(),
+    )
     expect(new Set(work.map(({ parentSpanId }) => parentSpanId))).toEqual(
       new Set(calls.map(({ spanId }) => spanId)),
     )

@@ -37,7 +37,7 @@ it('edge without features: relays messages between members', async () => {
   const edge = await LocalEdge.start({ repository: copy })
   try {
     const health = await (await fetch(`${edge.url}/health`)).json()
-    expect(health).toMatchObject({ status: 'ok', objects: { SignalingRoom: { ok: true } } })
+    expect(health).toMatchObject({ status: 'ok' })
     const alice = await NodeMember.join(edge.url, 'room')
     await alice.next('welcome')
     const bob = await NodeMember.join(edge.url, 'room')

@@ -3,6 +3,8 @@
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
+import { untilTomorrowMs } from '../../protocol/core/budget/machine.ts'
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
@@ -109,6 +111,9 @@ async function filter(c: EdgeContext): Promise<Response | undefined> {
 }
 
 function answerError(error: Error, c: EdgeContext): Response {
+  const quota = quotaProblemOf(error)
+  if (quota !== undefined)
+    return refuse(c, 429, 'quota', quota, { retryAfterMs: untilTomorrowMs(Date.now()), detail: quota })
   if (error instanceof Unavailable)
     return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
   if (error instanceof Misconfigured) return refuse(c, 500, 'misconfigured', error.message)

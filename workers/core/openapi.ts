@@ -34,7 +34,7 @@ const COMMON_ERRORS: Codes = {
     'disabled',
   ],
   413: ['too-large'],
-  429: ['rate-limited'],
+  429: ['rate-limited', 'quota'],
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }

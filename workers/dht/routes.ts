@@ -165,6 +165,7 @@ const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
   'over-quota': [507, 'the quota of this peer or address is full'],
   'rate-limited': [429, 'too many requests; try again later'],
   busy: [503, 'the shard has too much to do; try again later'],
+  quota: [429, 'a quota of the edge is used up'],
   internal: [500, 'the shard failed; try again'],
 }
 

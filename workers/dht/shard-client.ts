@@ -1,13 +1,16 @@
 // Sends requests to the shards of a network, first to those in the region nearest to the caller. The isolate
 // remembers the known shards. If a shard has split since then, its answer says so.
 
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import type { Region } from '../../protocol/core/regions.ts'
+import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { shardObjectName } from '../../protocol/dht/shard-name.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { KnownTries, type ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, type ShardSite, sitesOf } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
+import { paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
 
@@ -25,12 +28,28 @@ interface Bindings extends Env {
 
 const tries = new KnownTries()
 
-/** Resolves with an answer to each request, in their order. A shard that cannot be reached is an answer too. */
-export async function askShards(
+/**
+ * Resolves with an answer to each request, in their order. A shard that cannot be reached is an answer too. Writes are paid for first.
+ * Rejects if a quota is used up.
+ */
+export function askShards(
   c: EdgeContext,
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
+  const cost = costOfRequests(requests, sites.length)
+  const ask = () => askSites(c, sites, requests)
+  // A refused list of keys may still have been stored by some shards, and other regions may have stored what the nearest one had.
+  const wrote = (answer: ShardAnswer, index: number) =>
+    sites.length > 1 || (answer.kind === 'stored' ? answer.isNew : requests[index]?.kind === 'provide')
+  return cost.rows === 0 ? ask() : paidWrite(c, cost, ask, (answers) => answers.some(wrote))
+}
+
+async function askSites(
+  c: EdgeContext,
+  sites: readonly ShardSite[],
+  requests: readonly ShardRequest[],
+): Promise<readonly ShardAnswer[]> {
   const leaves = tries.of(c.get('network'), sites)
   const query = new RegionQuery(leaves, requests)
   for (let answers = query.answers(); ; answers = query.answers()) {
@@ -64,7 +83,8 @@ async function callShard(
   const name = shardObjectName(c.get('network'), shard, region)
   try {
     return await (c.env as Bindings).SHARDS.getByName(name, options).ask(requests)
-  } catch {
+  } catch (error) {
+    if (quotaProblemOf(error) !== undefined) throw error
     return undefined
   }
 }

@@ -211,6 +211,7 @@ function closeError({ url }: Edge, code: number, reason: string): WaypostError |
   const [, denial] = reason.split('not-allowed ')
   if (denial !== undefined) return new WaypostError('not-allowed', denial)
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+  if (refusal === 'quota') return new WaypostError(refusal, reason.replace(' ', ': '))
   const hint = 'Try again later.'
   return (
     refusal &&

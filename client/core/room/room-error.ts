@@ -5,7 +5,7 @@ import type { EndReason } from '../../../protocol/core/room-client/types.ts'
 
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
   const known = cause instanceof WaypostError ? cause : undefined
-  const isTemporary = known?.code === 'edge-unreachable'
+  const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) return known
   // With several edges, the refusal of one is not final.
   if (reason === 'unreachable')

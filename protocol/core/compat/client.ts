@@ -7,6 +7,8 @@ export interface CompatClient {
   readonly address?: string | undefined
   /** Its id on the blacklist, as base64url: a hash of its user, or else of its address. */
   readonly peer?: string | undefined
+  /** Who pays for what it stores (protocol/core/budget/budget.ts). */
+  readonly payer?: number | undefined
 }
 
 /** A query parameter of the object's request, with the client as JSON. partyserver keeps the URL of a socket, but no headers. */

@@ -18,6 +18,7 @@ export const COUNTED_ERRORS = [
   'unverified',
   'storage-failed',
   'reset',
+  'quota',
 ] as const
 
 const LIMITS = {

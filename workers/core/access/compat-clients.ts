@@ -5,6 +5,7 @@ import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/cor
 import type { CompatClient } from '../../../protocol/core/compat/client.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { payerOf } from '../budget.ts'
 import { admitPeer, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-buckets.ts'
@@ -32,7 +33,8 @@ export async function admitCompatClient(c: EdgeContext, room: string): Promise<H
   const refusal = peer && (await admitPeer(c, peer))
   if (refusal !== undefined) return refusal
   const untilMs = access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
-  const client = { untilMs, address: address && toBase64url(address), peer: peer && toBase64url(peer) }
+  const payer = await payerOf(c, access?.userId)
+  const client = { untilMs, payer, address: address && toBase64url(address), peer: peer && toBase64url(peer) }
   c.set('compat', { client, access })
   return undefined
 }

@@ -1,6 +1,7 @@
 // Calls from the Worker to Durable Objects. Each call passes the circuit breakers of its class, has a timeout, is counted, and is a span if
 // its request is traced. Handlers do not notice: their bindings do all of this.
 
+import { quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
 import type { ObjectVerdict } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
 import type { CallOutcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
 import { BREAKER_OPEN_MS, CALL_TIMEOUT_MS } from '../../../protocol/core/circuit-breaker/limits.ts'
@@ -115,6 +116,8 @@ async function call(made: CallMade, stub: object, args: readonly unknown[]): Pro
 
 function endOf(error: unknown): CallEnd {
   if (error instanceof Unavailable) return 'timeout'
+  // An open circuit breaker would hide this cause, and would block the reads that still work.
+  if (quotaProblemOf(error) !== undefined) return 'refused'
   // The object works, and says that the arguments or the settings are wrong.
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
 }

@@ -1,12 +1,19 @@
-// Checks that this edge works, and that it can reach an object of each class.
+// Reports whether this edge works. For anonymous callers it makes one cached call of the `budget` service, which shows that objects
+// answer and that no quota has run out. With the admin token it also reaches an object of each class, and shows the use of the budgets.
 
+import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import type { BudgetService, BudgetStatus } from '../../../protocol/core/budget/budget.ts'
+import { quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
 import { VERSION } from '../../../protocol/core/version.ts'
+import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
-import { anyOf, described, json, ms, object, oneOf, only, text } from '../schema.ts'
+import { anyOf, count, described, json, ms, object, oneOf, only, optional, text } from '../schema.ts'
 import { within } from '../time-limit.ts'
 
 /** A healthy object answers in milliseconds. Monitoring gives up after a few seconds. */
 const PROBE_TIMEOUT_MS = 3_000
+/** An isolate answers anonymous callers from one check for this long, so they cannot use up the plan's object requests. */
+const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. No network has this name. */
 const PROBED = '/health'
 
@@ -23,18 +30,30 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   const probes = Object.fromEntries(Object.values(objects).map((name) => [name, Probe]))
   const body = object(
     {
-      status: oneOf(['ok', 'unavailable']),
+      status: oneOf(['ok', 'quota', 'unavailable']),
+      reason: optional(described('What is wrong', text())),
       version: text(),
       uptimeMs: described('Of this isolate', ms),
-      objects: object(probes),
+      objects: optional(described('With the admin token', object(probes))),
+      budget: optional(
+        described(
+          'With the admin token',
+          object({ rowsToday: count, bytesToday: count, storedBytes: count }),
+        ),
+      ),
     },
     'Health',
   )
   return {
-    summary: 'Is this edge alive, and can it reach an object of each class?',
+    summary: 'Check that this edge works and has quota left',
+    description: 'With the admin token, the check is not cached and reaches an object of each class.',
     access: 'public',
     priority: 'critical',
-    answers: { 200: json('All answered', body), 503: json('An object of some class did not answer', body) },
+    answers: {
+      200: json('It works', body),
+      503: json('A quota is used up, or an object did not answer', body),
+    },
+    errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
     handler: (c) => health(c, objects),
   }
 }
@@ -42,26 +61,67 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
 /** The clock of a Worker stands still while it starts, so the first request counts as the start. */
 let startedAtMs: number | undefined
 
-async function health(c: EdgeContext, classes: Classes): Promise<Response> {
-  startedAtMs ??= Date.now()
-  const bindings = c.env as unknown as Readonly<Record<string, Probed>>
-  const probes = Object.entries(classes).map(async ([binding, name]) => [
-    name,
-    await probe(() => (bindings[binding] as Probed).getByName(PROBED).probe()),
-  ])
-  const objects = Object.fromEntries(await Promise.all(probes)) as Record<string, { readonly ok: boolean }>
-  const ok = Object.values(objects).every((each) => each.ok)
-  const uptimeMs = Date.now() - startedAtMs
-  const body = { status: ok ? 'ok' : 'unavailable', version: VERSION, uptimeMs, objects }
-  return c.json(body, ok ? 200 : 503, { 'Cache-Control': 'no-store' })
+let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined
+
+interface Check<Value> {
+  readonly status: 'ok' | 'quota' | 'unavailable'
+  readonly reason?: string
+  readonly latencyMs: number
+  readonly value?: Value
 }
 
-async function probe(ask: () => Promise<unknown>) {
-  const beganAtMs = Date.now()
-  const reason = await within(PROBE_TIMEOUT_MS, ask).then(
-    (answer) => (answer === undefined ? 'no answer in time' : undefined),
-    () => 'the object failed',
+async function health(c: EdgeContext, classes: Classes): Promise<Response> {
+  startedAtMs ??= Date.now()
+  const uptimeMs = Date.now() - startedAtMs
+  const answer = ({ status, reason }: Check<unknown>, details = {}) =>
+    c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503, {
+      'Cache-Control': 'no-store',
+    })
+  if (c.req.header('Authorization') === undefined) {
+    // Requests can share this promise, because `measure` keeps the request that made it alive until it settles.
+    if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)
+      cached = { atMs: Date.now(), check: checkBudget(c) }
+    return answer(await cached.check)
+  }
+  const refused = await refuseUnlessAdmin(c)
+  if (refused !== undefined) return refused
+  const bindings = c.env as unknown as Readonly<Record<string, Probed>>
+  const probes = Object.entries(classes).map(
+    async ([binding, name]) =>
+      [name, await check(() => (bindings[binding] as Probed).getByName(PROBED).probe())] as const,
   )
-  const latencyMs = Date.now() - beganAtMs
-  return reason === undefined ? { ok: true, latencyMs } : { ok: false, latencyMs, reason }
+  const [budget, checks] = await Promise.all([checkBudget(c), Promise.all(probes)])
+  const { today, storedBytes } = budget.value ?? {}
+  return answer(checks.find(([, { status }]) => status !== 'ok')?.[1] ?? budget, {
+    objects: Object.fromEntries(
+      checks.map(([name, { status, reason, latencyMs }]) => [
+        name,
+        { ok: status === 'ok', latencyMs, reason },
+      ]),
+    ),
+    budget: today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes },
+  })
+}
+
+async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {
+  const checked = await check(() => bookkeeper<BudgetService>(c.env, 'budget').status())
+  const reason = checked.value?.exhausted
+  return reason === undefined ? checked : { ...checked, status: 'quota', reason }
+}
+
+async function check<Value>(ask: () => Promise<Value>): Promise<Check<Value>> {
+  const beganAtMs = Date.now()
+  const outcome = await within(PROBE_TIMEOUT_MS, ask).then(
+    (answer) =>
+      answer === undefined
+        ? ({ status: 'unavailable', reason: 'no answer in time' } as const)
+        : ({ status: 'ok', ...answer } as const),
+    (error) => {
+      const reason = quotaProblemOf(error)
+      return reason === undefined
+        ? ({ status: 'unavailable', reason: 'the object failed' } as const)
+        : ({ status: 'quota', reason } as const)
+    },
+  )
+  return { ...outcome, latencyMs: Date.now() - beganAtMs }
 }

@@ -2,6 +2,7 @@
 // the two. Durable Objects read the settings that they need themselves, because they start apart from the Worker.
 
 import type { IceServer } from '../../../protocol/core/bootstrap.ts'
+import { BUDGET_SCALE } from '../../../protocol/core/budget/limits.ts'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/circuit-breaker/limits.ts'
 import { optionalSecret, requiredSecret } from '../../../protocol/core/crypto/admission/keys.ts'
 import {
@@ -88,6 +89,7 @@ const CLIENTS = {
 }
 
 const PROTECTION = {
+  BUDGET_SCALE,
   RATE_ADDRESS_PER_SECOND: rate(
     'requests from one address in each isolate, with a burst of ten seconds. 0: no limit',
     limits.RATE_ADDRESS_PER_SECOND,

@@ -1,0 +1,125 @@
+// How the Worker and the objects pay for writes. They draw from the ledger (machine.ts), which the `budget` service hosts.
+//
+// To need few draws, each isolate keeps an allowance for each payer: what it has drawn and not spent yet. The allowance is only in
+// memory, and an isolate can end at any time. That wastes the allowance, but never lets anyone write more. To keep the waste small, the
+// first draw is exact, and each later one asks for an advance of half of what the payer has spent in this isolate.
+
+import { type BookkeeperEnv, bookkeeper } from '../bookkeeper.ts'
+import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
+import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from './machine.ts'
+import { quotaError } from './quota.ts'
+
+/** Who pays for a write. Undefined for clients without an address, as on a developer's machine, whose writes are not limited. */
+export type Payer = number | undefined
+
+/** The Worker names the payer of a socket in this header. */
+export const PAYER_HEADER = 'X-Waypost-Payer'
+
+export function payerIn(headers: { get(name: string): string | null }): Payer {
+  const payer = headers.get(PAYER_HEADER)
+  return payer === null ? undefined : Number(payer)
+}
+
+export interface BudgetStatus {
+  /** Says what has run out, if anything has. */
+  readonly exhausted: string | undefined
+  /** What the deployment was granted today. */
+  readonly today: Amount
+  readonly storedBytes: number
+}
+
+export interface BudgetService {
+  draw(payer: number, cost: Cost, advance: Amount): Draw
+  release(bytes: number): void
+  status(): BudgetStatus
+}
+
+interface Allowance {
+  left: Amount
+  spent: Amount
+  refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
+}
+
+/** Shared by all requests and objects of this isolate, so an object that hibernates often finds its allowances again. */
+const isolate = { day: 0, allowances: new Map<string, Allowance>() }
+
+const minus = (a: Amount, b: Amount): Amount => ({
+  rows: Math.max(0, a.rows - b.rows),
+  bytes: Math.max(0, a.bytes - b.bytes),
+})
+
+/**
+ * Pays for the writes of one request or one object.
+ *
+ * @example
+ * await budget.pay(payer, { rows: 2, bytes: value.length, keptDays: 30 })
+ * storage.kv.put(key, value)
+ */
+export class Budget {
+  readonly #service: ReturnType<typeof bookkeeper<BudgetService>>
+  readonly #nowMs: () => number
+  /** Payments wait for each other, so they keep their order and one advance serves those behind it. */
+  #last: Promise<unknown> = Promise.resolve()
+
+  constructor(env: BookkeeperEnv, nowMs: () => number) {
+    this.#service = bookkeeper<BudgetService>(env, 'budget')
+    this.#nowMs = nowMs
+  }
+
+  /** Resolves when the write may happen. Rejects with a quota error (quota.ts), or with the failure of the service. */
+  pay(payer: Payer, cost: Cost): Promise<void> {
+    if (payer === undefined) return Promise.resolve()
+    const paid = this.#last.then(() => this.#pay(payer, cost))
+    this.#last = paid.catch(() => {})
+    return paid
+  }
+
+  /** Returns what was paid for but not written to this isolate's allowance. */
+  refund(payer: Payer, cost: Cost): void {
+    if (payer === undefined) return
+    const allowance = this.#allowanceOf(payer, cost)
+    allowance.left = plus(allowance.left, cost)
+    allowance.spent = minus(allowance.spent, cost)
+  }
+
+  /** Tells the ledger that stored bytes were deleted early. A lost notice only leaves its total too high until they would have expired. */
+  release(payer: Payer, bytes: number): Promise<void> {
+    return payer === undefined || bytes <= 0
+      ? Promise.resolve()
+      : this.#service.release(bytes).catch(() => {})
+  }
+
+  #pay(payer: number, cost: Cost): Promise<void> | undefined {
+    const allowance = this.#allowanceOf(payer, cost)
+    const { left, spent, refusal } = allowance
+    const missing = minus(cost, left)
+    if (refusal !== undefined && refusal.untilMs > this.#nowMs() && covers(missing, refusal.missing))
+      throw quotaError(refusal.exhausted)
+    // Taken before the draw, because other requests of the isolate use the allowance meanwhile.
+    allowance.left = minus(left, cost)
+    allowance.spent = plus(spent, cost)
+    if (covers(left, cost)) return undefined
+    const wanted = {
+      rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
+      bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
+    }
+    const drawn = this.#service.draw(payer, { ...cost, ...missing }, minus(wanted, allowance.left))
+    return drawn.then((draw) => {
+      allowance.left = plus(allowance.left, 'advance' in draw ? draw.advance : minus(cost, missing))
+      if ('advance' in draw) return
+      allowance.spent = minus(allowance.spent, cost)
+      allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
+      throw quotaError(draw.exhausted)
+    })
+  }
+
+  /** Allowances end with their day, so nobody can save them up. */
+  #allowanceOf(payer: number, { keptDays }: Cost): Allowance {
+    const day = dayOf(this.#nowMs())
+    if (day !== isolate.day) Object.assign(isolate, { day, allowances: new Map() })
+    const key = `${payer}/${keptDays}`
+    const allowance = isolate.allowances.get(key) ?? { left: NOTHING, spent: NOTHING }
+    isolate.allowances.set(key, allowance)
+    return allowance
+  }
+}

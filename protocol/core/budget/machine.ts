@@ -1,0 +1,106 @@
+// The ledger of the storage budgets, which put a ceiling on what clients can make the edge write (docs/decisions/0040-budgets.md).
+//
+// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user. The ledger counts the rows and bytes
+// of each payer and of the whole deployment, and starts again at 00:00 UTC, like Cloudflare's own quotas. It also remembers on which day
+// the granted bytes expire, so that it can bound the total that is stored. It never grants more than a budget holds.
+//
+// The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
+
+import { DEPLOYMENT_BUDGET, PAYER_BUDGET, STORED_BYTES_MAX, TYPICAL_WRITE } from './limits.ts'
+
+const DAY_MS = 86_400_000
+
+export interface Amount {
+  /** Rows as Cloudflare counts them, including those that deleting the data will write. */
+  readonly rows: number
+  readonly bytes: number
+}
+
+export interface Cost extends Amount {
+  /** How long the bytes are expected to stay in storage. */
+  readonly keptDays: number
+}
+
+export interface LedgerState {
+  day: number
+  total: Amount
+  payers: Map<number, Amount>
+  /** Bytes by the day on which they expire. */
+  expiring: Map<number, number>
+}
+
+/** `advance` is granted on top of the cost. `exhausted` says which budget cannot pay. */
+export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
+
+export const NOTHING: Amount = { rows: 0, bytes: 0 }
+const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
+
+export const dayOf = (nowMs: number) => Math.floor(nowMs / DAY_MS)
+export const untilTomorrowMs = (nowMs: number) => DAY_MS - (nowMs % DAY_MS)
+export const plus = (a: Amount, b: Amount): Amount => ({ rows: a.rows + b.rows, bytes: a.bytes + b.bytes })
+export const covers = (a: Amount, b: Amount) => a.rows >= b.rows && a.bytes >= b.bytes
+
+export class Ledger {
+  readonly state: LedgerState
+  readonly #scale: number
+
+  constructor(scale: number, state?: LedgerState) {
+    this.#scale = scale
+    this.state = state ?? { day: 0, total: NOTHING, payers: new Map(), expiring: new Map() }
+  }
+
+  /** Grants the cost, and the advance too if the budgets can afford both. The host must store the state before it reports a grant. */
+  draw(payer: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
+    this.#turnTo(nowMs)
+    const needed = plus(cost, LEDGER_ROW)
+    const exhausted = this.#exhausted(payer, needed)
+    if (exhausted !== undefined) return { exhausted }
+    const advance = this.#exhausted(payer, plus(needed, wanted)) === undefined ? wanted : NOTHING
+    const granted = plus(needed, advance)
+    const { state } = this
+    const expiresOn = state.day + cost.keptDays + 1
+    state.total = plus(state.total, granted)
+    state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
+    state.expiring.set(expiresOn, (state.expiring.get(expiresOn) ?? 0) + granted.bytes)
+    return { advance }
+  }
+
+  /** Notes that bytes were deleted before their time. Taking those that expire first can only overestimate what stays. */
+  release(bytes: number): void {
+    const { expiring } = this.state
+    let left = bytes
+    for (const [day, stored] of [...expiring].sort(([a], [b]) => a - b)) {
+      expiring.set(day, Math.max(0, stored - left))
+      left = Math.max(0, left - stored)
+    }
+  }
+
+  /** Says which budget of the deployment has run out, if one has. */
+  exhausted(nowMs: number): string | undefined {
+    this.#turnTo(nowMs)
+    return this.#exhausted(undefined, TYPICAL_WRITE)
+  }
+
+  get storedBytes(): number {
+    return [...this.state.expiring.values()].reduce((sum, bytes) => sum + bytes, 0)
+  }
+
+  #exhausted(payer: number | undefined, more: Amount): string | undefined {
+    const fits = (budget: Amount, used: Amount) =>
+      covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale }, plus(used, more))
+    if (this.storedBytes + more.bytes > STORED_BYTES_MAX * this.#scale)
+      return "the edge's budget for stored data is used up"
+    if (!fits(DEPLOYMENT_BUDGET, this.state.total)) return "the edge's daily storage budget is used up"
+    if (payer !== undefined && !fits(PAYER_BUDGET, this.state.payers.get(payer) ?? NOTHING))
+      return 'the daily storage budget of this address or user is used up'
+    return undefined
+  }
+
+  #turnTo(nowMs: number): void {
+    const { state } = this
+    const day = dayOf(nowMs)
+    if (day <= state.day) return
+    Object.assign(state, { day, total: NOTHING, payers: new Map() })
+    for (const expiresOn of state.expiring.keys()) if (expiresOn <= day) state.expiring.delete(expiresOn)
+  }
+}

@@ -1,0 +1,20 @@
+// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of Cloudflare's Free plan. They are
+// recognised by their message, because that is all that survives a call between objects.
+
+const PREFIX = 'quota: '
+/** Cloudflare's wording, as in "Exceeded allowed rows written in Durable Objects free tier." (December 2026). */
+const FREE_PLAN = /Exceeded allowed (.*) in Durable Objects free tier/
+
+export function quotaError(problem: string): Error {
+  return new Error(PREFIX + problem)
+}
+
+/** Returns what has run out, or undefined if the error has another cause. */
+export function quotaProblemOf(error: unknown): string | undefined {
+  if (!(error instanceof Error)) return undefined
+  if (error.message.startsWith(PREFIX)) return error.message.slice(PREFIX.length)
+  const [, what] = FREE_PLAN.exec(error.message) ?? []
+  if (what !== undefined) return `Cloudflare's Free plan has reached its limit for ${what}`
+  // Drizzle wraps the errors of the storage.
+  return quotaProblemOf(error.cause)
+}

@@ -1,0 +1,35 @@
+// What a write to the DHT costs in storage (protocol/core/budget/machine.ts), including the sweep that deletes it.
+
+import type { Cost } from '../core/budget/machine.ts'
+import { DHT_TTL_SECONDS_MAX } from './limits.ts'
+import { rootOf } from './shard-name.ts'
+import type { ShardRequest } from './types.ts'
+
+/** A record is written once and deleted once. */
+const ROWS_PER_RECORD = 2
+/** In each shard that it reaches, a write and its sweep each update the owner's usage and set an alarm. */
+const ROWS_PER_SHARD = 4
+/** The keys and dates of a row. */
+const ROW_BYTES = 160
+/** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */
+const DISK_FACTOR = 1.7
+/** No record lives longer. */
+const KEPT_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
+
+/** `copies`: the number of regions that store each record. Reads cost nothing. */
+export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
+  let [rows, bytes] = [0, 0]
+  const add = (record: Uint8Array, extraRows: number) => {
+    rows += ROWS_PER_RECORD + extraRows
+    bytes += ROW_BYTES + record.length
+  }
+  for (const request of requests) {
+    if (request.kind === 'put') add(request.record.bytes, ROWS_PER_SHARD)
+    if (request.kind !== 'provide') continue
+    for (const { path } of request.keys) add(path, 0)
+    // Each shard stores its own copy of the signed head.
+    for (const _ of new Set(request.keys.map(({ key }) => rootOf(key))))
+      add(request.head.bytes, ROWS_PER_SHARD)
+  }
+  return { rows: rows * copies, bytes: Math.ceil(bytes * DISK_FACTOR) * copies, keptDays: KEPT_DAYS }
+}

@@ -1,0 +1,105 @@
+// The ledger of the storage budgets, and the allowances that isolates draw from it.
+
+import { describe, expect, it } from 'vitest'
+import { Budget } from '../../../protocol/core/budget/budget.ts'
+import { DEPLOYMENT_BUDGET, PAYER_BUDGET, STORED_BYTES_MAX } from '../../../protocol/core/budget/limits.ts'
+import { type Amount, type Cost, Ledger, NOTHING } from '../../../protocol/core/budget/machine.ts'
+import { quotaError, quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
+
+const DAY_MS = 86_400_000
+const WRITE: Cost = { rows: 2, bytes: 1_000, keptDays: 30 }
+
+/** Draws until the ledger refuses. Returns the number of grants, and the refusal. */
+function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
+  for (let grants = 0; ; grants++) {
+    const draw = ledger.draw(payer, cost, NOTHING, nowMs)
+    if ('exhausted' in draw) return { grants, ...draw }
+  }
+}
+
+describe('the ledger', () => {
+  it('refuses a payer at its daily budget, counts its own row, and still serves the others', () => {
+    const ledger = new Ledger(1)
+    expect(drain(ledger, 1, WRITE, DAY_MS)).toEqual({
+      grants: PAYER_BUDGET.rows / 3,
+      exhausted: expect.stringContaining('this address'),
+    })
+    expect(ledger.draw(2, WRITE, NOTHING, DAY_MS)).toEqual({ advance: NOTHING })
+    expect(ledger.exhausted(DAY_MS)).toBeUndefined()
+  })
+
+  it("refuses everyone at the deployment's budget until the next day, also after a restart", () => {
+    const ledger = new Ledger(1)
+    for (let payer = 0; payer < 10; payer++) drain(ledger, payer, WRITE, DAY_MS)
+    expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
+    const restarted = new Ledger(1, ledger.state)
+    expect(restarted.exhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
+    expect(new Ledger(2, ledger.state).exhausted(2 * DAY_MS - 1)).toBeUndefined()
+    expect(restarted.exhausted(2 * DAY_MS)).toBeUndefined()
+  })
+
+  it('bounds the stored total across days, and has room again when data expires or is released', () => {
+    const ledger = new Ledger(1)
+    const large = { rows: 2, bytes: 100_000, keptDays: 180 }
+    for (let day = 1; day <= 20; day++)
+      for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
+    expect(ledger.storedBytes).toBe(STORED_BYTES_MAX)
+    expect(ledger.exhausted(181 * DAY_MS)).toContain('stored data')
+    ledger.release(1_000_000)
+    expect(drain(ledger, 1, large, 181 * DAY_MS).grants).toBe(10)
+    expect(ledger.exhausted(182 * DAY_MS)).toBeUndefined()
+  })
+})
+
+describe('allowances', () => {
+  let nowMs = 0
+  /** Starts on a new day, on which the isolate has no allowances. */
+  function start() {
+    nowMs += DAY_MS
+    const [ledger, calls] = [new Ledger(1), { count: 0 }]
+    const run = async (_: string, args: readonly unknown[]) => {
+      calls.count++
+      return ledger.draw(...(args as [number, Cost, Amount]), nowMs)
+    }
+    return {
+      calls,
+      newBudget: () => new Budget({ BOOKKEEPERS: { getByName: () => ({ run }) } }, () => nowMs),
+    }
+  }
+
+  it('let a payer use 98 % of its budget and never more, with few draws, however many requests overlap', async () => {
+    const { calls, newBudget } = start()
+    const objects = [newBudget(), newBudget(), newBudget()]
+    const results = await Promise.allSettled(
+      Array.from({ length: 6_000 }, (_, index) => objects[index % 3]?.pay(1, WRITE)),
+    )
+    const rows = WRITE.rows * results.filter(({ status }) => status === 'fulfilled').length
+    expect(rows).toBeGreaterThan(0.98 * PAYER_BUDGET.rows)
+    expect(rows).toBeLessThanOrEqual(PAYER_BUDGET.rows)
+    expect(calls.count).toBeLessThan(200)
+    expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain('this address')
+  })
+
+  it('spend a refund without another draw, and charge nothing to a client without an address', async () => {
+    const { calls, newBudget } = start()
+    const budget = newBudget()
+    await budget.pay(1, WRITE)
+    budget.refund(1, WRITE)
+    await budget.pay(1, WRITE)
+    await budget.pay(undefined, { ...WRITE, rows: 1e9 })
+    expect(calls.count).toBe(1)
+  })
+
+  it('still grant a small write after they have refused a large one', async () => {
+    const budget = start().newBudget()
+    await expect(budget.pay(1, { ...WRITE, rows: 1e6 })).rejects.toThrow('quota')
+    await budget.pay(1, WRITE)
+  })
+})
+
+it("recognises our quota errors and Cloudflare's, also as the cause of another error", () => {
+  const cloudflare = new Error('Exceeded allowed rows written in Durable Objects free tier.')
+  expect(quotaProblemOf(new Error('Failed query', { cause: cloudflare }))).toContain('rows written')
+  expect(quotaProblemOf(quotaError('used up'))).toBe('used up')
+  expect(quotaProblemOf(new Error('Network connection lost.'))).toBeUndefined()
+})

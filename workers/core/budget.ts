@@ -1,0 +1,42 @@
+// Decides who pays for what a request writes (protocol/core/budget/machine.ts), and pays for it.
+
+import { Budget, PAYER_HEADER, type Payer } from '../../protocol/core/budget/budget.ts'
+import { PAYERS } from '../../protocol/core/budget/limits.ts'
+import type { Cost } from '../../protocol/core/budget/machine.ts'
+import type { EdgeContext } from './feature.ts'
+import { keyedHash, limitedAddress } from './middleware/client-address.ts'
+
+/**
+ * Returns the user of a closed edge as a payer, or else the client's address. The hash is keyed, so nobody can choose a user id or an
+ * address that shares the budget of another.
+ */
+export async function payerOf(c: EdgeContext, userId = userIdOf(c)): Promise<Payer> {
+  const address = limitedAddress(c.req.raw, c.env)
+  if (address === undefined) return undefined
+  const hash = await keyedHash(c.env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
+  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
+}
+
+/** Returns the header that tells an object who pays for the writes of a socket. */
+export async function payerHeader(c: EdgeContext): Promise<Record<string, string>> {
+  const payer = await payerOf(c)
+  return payer === undefined ? {} : { [PAYER_HEADER]: `${payer}` }
+}
+
+/** Pays for a write and makes it. The cost is refunded if `wrote` says that nothing was stored. */
+export async function paidWrite<Result>(
+  c: EdgeContext,
+  cost: Cost,
+  write: () => Promise<Result>,
+  wrote: (result: Result) => boolean,
+): Promise<Result> {
+  const [budget, payer] = [new Budget(c.env, Date.now), await payerOf(c)]
+  await budget.pay(payer, cost)
+  const result = await write()
+  if (!wrote(result)) budget.refund(payer, cost)
+  return result
+}
+
+function userIdOf(c: EdgeContext): string | undefined {
+  return JSON.parse(c.get('lease')?.user ?? '{}').userId
+}
