@@ -1,6 +1,5 @@
 // `npx waypost backup`: copies the storage of all objects into a file, while the edge runs.
 
-import { CATALOGS } from '../../protocol/recovery/limits.ts'
 import { isEmptyPage, type Page, type StoredObject } from '../../protocol/recovery/pages.ts'
 import { AdminApi } from '../admin-api.ts'
 import { CommandError } from '../command-error.ts'
@@ -50,16 +49,13 @@ export async function backUp(
 }
 
 export async function listObjects(api: AdminApi, network: string | undefined): Promise<StoredObject[]> {
-  const list = async (_: unknown, catalog: number) => {
-    const all: StoredObject[] = []
-    for (;;) {
-      const query = { catalog, network, ...all.at(-1) }
-      const { objects } = await api.ask<{ objects: StoredObject[] }>('GET', 'v1/backup/objects', query)
-      if (objects.length === 0) return all
-      all.push(...objects)
-    }
+  const all: StoredObject[] = []
+  for (;;) {
+    const query = { network, ...all.at(-1) }
+    const { objects } = await api.ask<{ objects: StoredObject[] }>('GET', 'v1/backup/objects', query)
+    if (objects.length === 0) return all
+    all.push(...objects)
   }
-  return (await Promise.all(Array.from({ length: CATALOGS }, list))).flat()
 }
 
 /** Most objects have one page, so first pages are read in parallel. */

@@ -15,8 +15,6 @@ import { restoreFile } from './restore.ts'
 
 /** More would exceed the quota of the drill's mailboxes. */
 const COUNT_MAX = 100_000
-/** Statistics change while the drill runs. */
-const NOT_COMPARED = 'REGISTRIES'
 
 export async function drill(edge: string | undefined, countText = '10000'): Promise<void> {
   const api = new AdminApi(edge, 'drill https://my-app.example/edge')
@@ -107,7 +105,6 @@ async function erase(api: AdminApi, network: string): Promise<void> {
 async function digestsOf(pages: AsyncIterable<FilePage>): Promise<Map<string, string>> {
   const digests = new Map<string, string>()
   for await (const { binding, name, page, content } of pages) {
-    if (binding === NOT_COMPARED) continue
     const before = page === 0 ? '' : digests.get(`${binding} ${name}`)
     digests.set(
       `${binding} ${name}`,

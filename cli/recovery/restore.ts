@@ -1,6 +1,6 @@
 // `npx waypost restore`: writes a backup into an edge, or sets all objects back to a time.
 
-import type { Outcome } from '../../protocol/recovery/pages.ts'
+import { type Outcome, storeOf } from '../../protocol/recovery/pages.ts'
 import { AdminApi } from '../admin-api.ts'
 import { CommandError } from '../command-error.ts'
 import { listObjects, STORAGE } from './backup.ts'
@@ -13,7 +13,7 @@ const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
 export interface RestoreOptions {
   readonly network?: string | undefined
   readonly replace?: boolean | undefined
-  /** A binding of wrangler.toml. */
+  /** A binding of wrangler.toml, or the name of a Bookkeeper service. */
   readonly only?: string | undefined
   readonly at?: string | undefined
 }
@@ -28,16 +28,16 @@ export async function restore(
   if (options.at !== undefined || file === undefined)
     throw new CommandError('restore needs either a file or --at.', `For example: npx waypost ${USAGE}`)
   const startMs = performance.now()
-  const { restored, kept, keptBindings } = await restoreFile(api, file, options)
+  const { restored, kept, keptStores } = await restoreFile(api, file, options)
   say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
   if (kept > 0)
     say(
-      `Skipped ${counted(kept, 'object')} with data, in ${[...keptBindings].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
+      `Skipped ${counted(kept, 'object')} with data, in ${[...keptStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
     )
 }
 
 export async function restoreFile(api: AdminApi, file: string, { network, replace, only }: RestoreOptions) {
-  const counts = { restored: 0, kept: 0, keptBindings: new Set<string>() }
+  const counts = { restored: 0, kept: 0, keptStores: new Set<string>() }
   const restore = crypto.randomUUID()
   const write = async ({ content, ...page }: FilePage) => {
     const query = { ...page, restore, replace }
@@ -48,14 +48,14 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
     if (page.last && outcome !== 'staged') counts[outcome]++
-    if (outcome === 'kept') counts.keptBindings.add(page.binding)
+    if (outcome === 'kept') counts.keptStores.add(storeOf(page))
     showProgress(`Restored ${counted(counts.restored, 'object')}`)
   }
   /** The pages of an object must arrive in order, so only its last page runs in parallel with others. */
   async function* lastPages() {
     for await (const page of readBackup(file)) {
       if (network !== undefined && !page.name.startsWith(`${network}/`)) continue
-      if (only !== undefined && page.binding !== only) continue
+      if (only !== undefined && storeOf(page) !== only) continue
       if (page.last) yield page
       else await write(page)
     }
@@ -68,7 +68,9 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   const at = TIME.test(time) ? Date.parse(time) : Number.NaN
   if (Number.isNaN(at))
     throw new CommandError(`"${time}" is not a time with a zone.`, 'For example: --at 2026-12-24T18:30Z')
-  const objects = (await listObjects(api, network)).filter(({ binding }) => binding === (only ?? binding))
+  const objects = (await listObjects(api, network)).filter(
+    (object) => only === undefined || storeOf(object) === only,
+  )
   say(`To undo this, restore with --at ${new Date().toISOString()}`)
   const problems: string[] = []
   let done = 0

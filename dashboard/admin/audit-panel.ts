@@ -1,21 +1,14 @@
-// The log of administrators, with the newest entry first.
+// The audit log of the whole deployment, with the newest entry first.
 
+import type { AuditEntry } from '../../protocol/core/audit.ts'
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
-import type { AuditEntry } from '../edge/responses.ts'
-import { count, dateTime, shortId } from '../format.ts'
+import { count, dateTime } from '../format.ts'
 import { columnHead, scrollRegion } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { reasonWords, untilWords } from './reasons.ts'
-
-const ACTS: Readonly<Record<string, string>> = {
-  list: 'Put on the blacklist',
-  unlist: 'Taken off the blacklist',
-}
 
 const SHOWN_MAX = 100
-const TEXT_CHARS_MAX = 500
-const WORD_CHARS_MAX = 40
+const TEXT_CHARS_MAX = 800
 
 export class AuditPanel {
   readonly element: HTMLElement
@@ -23,7 +16,7 @@ export class AuditPanel {
   readonly #rows = make('tbody', { id: 'audit-rows' })
 
   constructor() {
-    const heads = ['Time', 'What was done', 'To', 'Reason', 'Until', 'By', 'Note'].map(columnHead)
+    const heads = ['Time', 'Request', 'Status', 'From', 'Details'].map(columnHead)
     this.element = make(
       'section',
       { class: 'panel', 'aria-labelledby': 'audit-title' },
@@ -48,18 +41,13 @@ export class AuditPanel {
   }
 }
 
-function row({ atMs, act, id, by, note, terms }: AuditEntry): HTMLTableRowElement {
-  const cell = (text: string, title = '') => make('td', title === '' ? {} : { title }, make('bdi', {}, text))
-  const known = Object.hasOwn(ACTS, act) ? ACTS[act] : undefined
+function row({ atMs, action, details, address, status }: AuditEntry): HTMLTableRowElement {
+  const cell = (text: string) => make('td', {}, make('bdi', {}, sanitize(text, TEXT_CHARS_MAX) || '–'))
+  const parameters = Object.entries(details).map(([name, value]) => `${name}: ${value}`)
   return make(
     'tr',
     {},
     make('th', { scope: 'row' }, dateTime(atMs)),
-    cell(known ?? sanitize(act, WORD_CHARS_MAX)),
-    cell(id === '' ? '–' : shortId(id), id),
-    cell(terms === undefined ? '–' : reasonWords(terms.reason)),
-    cell(terms === undefined ? '–' : untilWords(terms.untilMs)),
-    cell(by === 'admin' ? 'an administrator' : sanitize(by, WORD_CHARS_MAX)),
-    cell(sanitize(note, TEXT_CHARS_MAX)),
+    ...[action, `${status ?? ''}`, address ?? '', parameters.join(', ')].map(cell),
   )
 }

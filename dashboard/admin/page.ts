@@ -68,7 +68,7 @@ class AdminPage implements Page {
     const query = `?network=${encodeURIComponent(network)}`
     const [list, audit] = await Promise.all([
       requestJson(`network/blacklist${query}`, readBlacklist, asked),
-      requestJson(`network/audit${query}`, readAudit, asked),
+      requestJson('network/audit', readAudit, asked),
     ])
     if (asked.signal.aborted) return
     const failure: Failure | undefined = 'failure' in list ? list.failure : undefined

@@ -1,5 +1,6 @@
 // Reads the answers of the edge. They are checked, because the edge may have another version, and peers choose names freely.
 
+import type { AuditEntry } from '../../protocol/core/audit.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
 import { isRecord, numberOr, textOr } from './json.ts'
 
@@ -242,25 +243,16 @@ export function readEntry(entry: Json): BlacklistEntry | undefined {
 export const readBlacklist = (body: Json): BlacklistEntry[] | undefined =>
   Array.isArray(body.entries) ? records(body.entries).flatMap((entry) => readEntry(entry) ?? []) : undefined
 
-export interface AuditEntry {
-  readonly atMs: number
-  readonly act: string
-  readonly id: string
-  readonly by: string
-  readonly note: string
-  /** Set if the action added a peer to the blacklist. */
-  readonly terms: { readonly reason: string; readonly untilMs: number | null } | undefined
-}
-
 export function readAudit(body: Json): AuditEntry[] | undefined {
   if (!Array.isArray(body.entries)) return undefined
-  return records(body.entries).map(({ atMs, act, id, by, note, reason, untilMs }) => ({
+  return records(body.entries).map(({ atMs, action, details, address, status }) => ({
     atMs: numberOr(atMs, 0),
-    act: textOr(act, ''),
-    id: textOr(id, ''),
-    by: textOr(by, ''),
-    note: textOr(note, ''),
-    terms: typeof reason === 'string' ? { reason, untilMs: numberOrNull(untilMs) } : undefined,
+    action: textOr(action, ''),
+    details: Object.fromEntries(
+      Object.entries(isRecord(details) ? details : {}).map(([name, value]) => [name, textOr(value, '')]),
+    ),
+    address: textOr(address, '') || null,
+    status: numberOrNull(status),
   }))
 }
 

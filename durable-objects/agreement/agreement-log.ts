@@ -28,6 +28,7 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { type LeaseSettings, Leases } from '../core/leases.ts'
+import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { UnreadBytes } from '../core/unread-bytes.ts'
 import {
   addressTags,
@@ -151,7 +152,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     return this.#inTurn(async () => {
       await this.#tellRoom(this.#allBans().map(([key]) => [key, false]))
       for (const socket of this.#sockets.keys()) this.#remove(socket, 'edge-busy')
-      await this.ctx.storage.deleteAll()
+      await deleteEverything(this.ctx.storage)
       this.#alarm.rang()
       this.#log = undefined
     })
@@ -182,6 +183,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   }
 
   async #open(): Promise<StoredLog> {
+    markStored(this.ctx.storage) // Opening a new log stores the edge's key.
     this.#log = await StoredLog.open({
       kv: this.ctx.storage.kv,
       name: this.#name,

@@ -1,88 +1,105 @@
-// Refuses blacklisted peers at rooms and mailboxes, closes their connections, and reports what peers do wrong there.
+// Enforces the blacklist in every object that peers connect to, and reports their offences.
+//
+// A join must not wait for a second object, so a peer is admitted by the isolate's copy of the list, and the copy is refreshed in the
+// background. Whenever the copy changes, the object closes the sockets of all banned peers. There is no timer, which would keep the
+// object awake: a refresh happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting delays.
 
-import { BlacklistCache, retryAfterMsOf } from '../../protocol/blacklist/blacklist-cache.ts'
-import { JUDGED_EVERY_MS } from '../../protocol/blacklist/limits.ts'
+import {
+  BlacklistCache,
+  type BlacklistCopy,
+  blacklistClient,
+  retryAfterMsOf,
+} from '../../protocol/blacklist/blacklist-cache.ts'
+import {
+  COPY_FRESH_MS,
+  COPY_QUIET_MS,
+  FETCH_PAUSE_MS,
+  MESSAGES_PER_CHECK,
+} from '../../protocol/blacklist/limits.ts'
 import { OffenceCounter, type OffenceReport, offenceOf } from '../../protocol/blacklist/offences.ts'
-import type { ListedPeers } from '../../protocol/blacklist/types.ts'
-import { registryObjectName, registryOf } from '../../protocol/core/registries.ts'
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import type { ConnectedObject, PeerAdmission, Refusal } from '../core/feature.ts'
 
-interface BlacklistStub {
-  listedSince(version: string | undefined): Promise<ListedPeers | undefined>
-  offended(report: OffenceReport): Promise<void>
-}
-
-interface Settings {
-  readonly BLACKLISTS: { getByName(name: string): BlacklistStub }
-}
-
-/** Shared by all objects of the isolate. */
-const lists = new BlacklistCache()
-/** The key is the array of the peer id. Each object has its own array. */
-const judgedAtMs = new WeakMap<Uint8Array, number>()
+/** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
+const copies = new BlacklistCache()
 
 export class BlacklistAdmission implements PeerAdmission {
   readonly #object: ConnectedObject
+  readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
+  /** The version of the list whose bans this object has applied to its sockets. */
+  #enforced: string | undefined
+  /** Messages since this object last fetched the list. */
+  #messages = 0
+  /** Set while this object's own fetch is under way, and after it has failed. */
+  #pausedUntilMs = 0
 
   constructor(object: ConnectedObject) {
     this.#object = object
+    this.#copy = copies.of(object.network)
   }
 
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
-    const name = this.#nameFor(peer)
-    const asking = lists.asking(name, Date.now())
-    if (asking === 'first') return this.#ask(name).then(() => refusalOf(name, peer))
-    if (asking === 'meanwhile') void this.#ask(name).then(() => this.#judge(peer))
-    return refusalOf(name, peer)
+    const refusal = this.#refusalOf(peer)
+    if (!this.#needsFetch(COPY_FRESH_MS)) {
+      // The peer may have been banned since the copy was made, so the object checks again as soon as the copy is no longer fresh.
+      this.#messages = MESSAGES_PER_CHECK
+      return refusal
+    }
+    const refreshed = this.refresh()
+    // Only a peer that was banned waits, because the ban may have been lifted.
+    return refusal && refreshed.then(() => this.#refusalOf(peer))
   }
 
-  /** Checks a peer that sends messages again every half minute. A peer that only listens does no harm. */
-  peerActive(peer: Uint8Array): void {
-    const nowMs = Date.now()
-    if (nowMs - (judgedAtMs.get(peer) ?? 0) < JUDGED_EVERY_MS) return
-    judgedAtMs.set(peer, nowMs)
-    void this.#judge(peer)
+  peerActive(): void {
+    const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
+    if (this.#needsFetch(ageMsMax)) void this.refresh()
+    // Another object of the isolate has fetched a new list. The caller finishes its message before any socket is closed.
+    else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
   }
 
   dropped(peer: Uint8Array, reason: string): void {
     const offence = offenceOf(reason)
     const report = offence && this.#offences.count(peer, offence)
-    if (report === undefined) return
-    const name = this.#nameFor(peer)
-    // The next report replaces one that is lost.
-    const reported = this.#stub(name).offended(report)
-    void reported
-      .then(() => this.#ask(name))
-      .then(
-        () => this.#judge(peer),
-        () => {},
-      )
+    if (report !== undefined) void this.refresh(report)
   }
 
-  async #judge(peer: Uint8Array): Promise<void> {
-    const refusal = await this.admit(peer)
-    if (refusal !== undefined) this.#object.close(peer, refusal)
+  /** Fetches the list and applies it. If that fails, the old copy stays in force, and the next report replaces the lost one. */
+  async refresh(report?: OffenceReport): Promise<void> {
+    const copy = this.#copy
+    const blacklist = blacklistClient(this.#object.env as BookkeeperEnv, this.#object.network)
+    this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
+    try {
+      const list = await (report
+        ? blacklist.offended(report, copy.version)
+        : blacklist.listedSince(copy.version))
+      copy.update(list, Date.now())
+      this.#messages = 0
+      this.#pausedUntilMs = 0
+    } catch (error) {
+      // biome-ignore lint/suspicious/noConsole: nobody waits for this call, so only the platform's log can show the failure
+      console.warn(`the blacklist could not be read: ${error}`)
+    }
+    this.#enforce()
   }
 
-  /** If the list cannot be read, the last one counts for a while. After that, peers are admitted by their pass alone. */
-  async #ask(name: string): Promise<void> {
-    const list = this.#stub(name).listedSince(lists.versionOf(name))
-    await list.then((changed) => lists.told(name, changed, Date.now())).catch(() => {})
+  #needsFetch(ageMsMax: number): boolean {
+    return Date.now() >= this.#pausedUntilMs && this.#copy.needsFetch(ageMsMax, Date.now())
   }
 
-  #stub(name: string): BlacklistStub {
-    return (this.#object.env as Settings).BLACKLISTS.getByName(name)
+  #enforce(): void {
+    if (this.#enforced === this.#copy.version) return
+    this.#enforced = this.#copy.version
+    for (const id of this.#copy.ids()) {
+      const peer = parsePeerId(id)
+      const refusal = this.#refusalOf(peer)
+      if (refusal !== undefined) this.#object.close(peer, refusal)
+    }
   }
 
-  #nameFor(peer: Uint8Array): string {
-    return registryObjectName(this.#object.network, registryOf(peer))
+  #refusalOf(peer: Uint8Array): Refusal | undefined {
+    const ban = this.#copy.banOf(peer, Date.now())
+    return ban && { code: 'blacklisted', retryAfterMs: retryAfterMsOf(ban.untilMs, Date.now()) }
   }
-}
-
-function refusalOf(name: string, peer: Uint8Array): Refusal | undefined {
-  const nowMs = Date.now()
-  const verdict = lists.verdict(name, peer, nowMs)
-  if (verdict.kind !== 'listed') return undefined
-  return { code: 'blacklisted', retryAfterMs: retryAfterMsOf(verdict.untilMs, nowMs) }
 }

@@ -2,13 +2,14 @@
 // protocol/core/bookkeeper.ts explains how callers reach them.
 
 import { parseBookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { AuditLog } from './audit/audit-log.ts'
 import { BudgetKeeper } from './budget-keeper.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 
-const CORE: ObjectFeature = { name: 'core', services: { budget: BudgetKeeper } }
+export const CORE: ObjectFeature = { name: 'core', services: { audit: AuditLog, budget: BudgetKeeper } }
 
 export class Bookkeeper extends EdgeObject<unknown> {
   #service: Methods | undefined

@@ -7,6 +7,7 @@
 
 import { drizzle } from 'drizzle-orm/durable-sqlite'
 import { customType } from 'drizzle-orm/sqlite-core'
+import { markStored } from './storage-events.ts'
 
 export type Database = ReturnType<typeof drizzle>
 
@@ -51,8 +52,9 @@ export class Tables {
     return applied === undefined ? undefined : this.#migrate(applied)
   }
 
-  /** Returns the database, after creating the tables if necessary. */
+  /** Returns the database, after creating the tables if necessary. Backups learn of the object through this call. */
   write(): Database {
+    markStored(this.#storage)
     return this.read() ?? this.#migrate(0)
   }
 

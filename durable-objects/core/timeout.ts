@@ -1,16 +1,14 @@
 // Limits how long an object waits for an answer. No timer remains that would keep the object awake.
 
-/** Resolves to undefined if the answer is late or fails. */
-export async function withTimeout<T>(answer: Promise<T>, ms: number): Promise<T | undefined> {
-  let timer: ReturnType<typeof setTimeout> | null = null
-  const late = new Promise<undefined>((resolve) => {
-    timer = setTimeout(resolve, ms, undefined)
+/** Rejects if the answer is late. */
+export function rejectIfLate<T>(answer: Promise<T>, ms: number): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(new Error(`no answer within ${ms} ms`)), ms)
+    answer.then(resolve, reject).finally(() => clearTimeout(timer))
   })
-  try {
-    return await Promise.race([answer, late])
-  } catch {
-    return undefined
-  } finally {
-    clearTimeout(timer)
-  }
+}
+
+/** Resolves to undefined if the answer is late or fails. */
+export function withTimeout<T>(answer: Promise<T>, ms: number): Promise<T | undefined> {
+  return rejectIfLate(answer, ms).catch(() => undefined)
 }

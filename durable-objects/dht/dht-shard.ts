@@ -19,6 +19,7 @@ import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
+import { retryOnce } from '../core/object-calls.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
 /** The methods of another shard that are called here. */
@@ -157,15 +158,10 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   async #askParent(token: number, parent: string, lookups: readonly ShardLookup[]): Promise<void> {
-    // Tries twice with a new stub, because the parent may just have moved.
-    const answer = await this.#lookUpAt(parent, lookups).catch(() =>
-      this.#lookUpAt(parent, lookups).catch(() => undefined),
+    const answer = await retryOnce(async () => await this.#relative(parent).lookUp(lookups)).catch(
+      () => undefined,
     )
     this.#receive({ kind: 'parentAnswered', token, answer })
-  }
-
-  async #lookUpAt(parent: string, lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
-    return await this.#relative(parent).lookUp(lookups)
   }
 
   async #tellParent(parent: string, prefixes: readonly string[]): Promise<void> {

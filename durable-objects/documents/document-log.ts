@@ -25,6 +25,7 @@ import {
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { type LeaseSettings, Leases } from '../core/leases.ts'
+import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { UnreadBytes } from '../core/unread-bytes.ts'
 import {
   addressTags,
@@ -154,7 +155,7 @@ export class DocumentLog extends EdgeObject<LogSettings> {
     if (expiresAtMs === undefined || Date.now() < expiresAtMs) return this.#alarm.noLaterThan(expiresAtMs)
     await this.ctx.blockConcurrencyWhile(async () => {
       for (const socket of this.#clients.keys()) this.#remove(socket, 'edge-busy')
-      await this.ctx.storage.deleteAll()
+      await deleteEverything(this.ctx.storage)
       this.#server = this.#load()
     })
   }
@@ -175,7 +176,10 @@ export class DocumentLog extends EdgeObject<LogSettings> {
       ),
       nowMs: () => Date.now(),
       random: Math.random,
-      used: () => this.#postponeExpiry(),
+      used: () => {
+        markStored(this.ctx.storage)
+        this.#postponeExpiry()
+      },
     })
   }
 

@@ -14,13 +14,14 @@ export interface RegistryNamespace {
 }
 
 export class RegistryNotifier {
-  readonly #registry: Registry
+  readonly #registry: () => Registry
   readonly #mailbox: Uint8Array
   #askedAt = 0
   #isNotified = false
 
   constructor(registries: RegistryNamespace, { network, id }: MailboxPlace) {
-    this.#registry = registries.getByName(registryObjectName(network, registryOf(id)))
+    // Each call takes a new stub, because a stub stays broken after a failure.
+    this.#registry = () => registries.getByName(registryObjectName(network, registryOf(id)))
     this.#mailbox = id
   }
 
@@ -33,14 +34,16 @@ export class RegistryNotifier {
   say(): void {
     if (this.#isNotified) return
     this.#isNotified = true
-    void this.#registry.changed(this.#mailbox).catch(() => {
-      this.#isNotified = false
-    })
+    void this.#registry()
+      .changed(this.#mailbox)
+      .catch(() => {
+        this.#isNotified = false
+      })
   }
 
   unregister(): Promise<void> {
     this.asked(0)
-    return this.#registry.deleted(this.#mailbox)
+    return this.#registry().deleted(this.#mailbox)
   }
 
   /** The registry gets the statistics now, with this many changes. */

@@ -8,6 +8,7 @@ import { DropCounts } from '../../protocol/core/drops.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type HelloFrame, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { type CallerRecord, newCaller } from '../../protocol/mail/mailbox/connection.ts'
@@ -100,7 +101,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
       },
     })
     const flush = () => this.#connections.flush()
-    const close = (_: Uint8Array, refusal: Refusal) => this.#closeOwner(refusal)
+    const close = (peer: Uint8Array, refusal: Refusal) => equalBytes(peer, id) && this.#closeOwner(refusal)
     this.#admissions = new Admissions({ ctx, env, network, close })
     this.#socketHandler = new SocketHandler({
       mailbox: id,

@@ -11,6 +11,7 @@ import {
   type OwnerStore,
   type StoredEnvelope,
 } from '../../protocol/mail/mailbox/types.ts'
+import { deleteEverything } from '../core/storage-events.ts'
 import { Tables } from '../core/tables.ts'
 import { BatchCache } from './batch-cache.ts'
 import {
@@ -50,7 +51,7 @@ export class MailboxTables {
   }
 
   async deleteAll(): Promise<void> {
-    await this.storage.deleteAll()
+    await deleteEverything(this.storage)
     this.#statements = undefined
   }
 

@@ -1,39 +1,52 @@
-// Lists the hops of one network, with one row for each. It knows nothing about users but their number.
+// The Bookkeeper service that lists the hops of one network. It knows nothing about users but their number.
 
+import { eq } from 'drizzle-orm'
 import type { PeerId } from '../../protocol/core/peer-id.ts'
 import { readSettings } from '../../protocol/core/settings/setting-types.ts'
 import {
   type Hop,
   type HopApplication,
+  type HopDirectoryService,
   type HopList,
   type Layer,
-  type ListedHop,
   layerFor,
 } from '../../protocol/private/directory.ts'
 import { LISTED_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../protocol/private/limits.ts'
 import { PRIVATE_SETTINGS, type PrivateSettings } from '../../protocol/private/settings.ts'
-import { EdgeObject } from '../core/edge-object.ts'
+import { Tables } from '../core/tables.ts'
+import { migrations } from './migrations/index.ts'
+import { hops, rounds } from './schema.ts'
 
-interface Row {
-  readonly hop: ListedHop
-  readonly renewedAtMs: number
-  /** Envelopes that the hop has put into mailboxes lately. */
-  readonly stored: readonly { readonly id: string; readonly atMs: number }[]
-}
+type Row = typeof hops.$inferSelect
 
-export class HopDirectory extends EdgeObject<PrivateSettings> {
-  readonly #settings = readSettings(PRIVATE_SETTINGS, this.env)
-  readonly #listedMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
-  readonly #rows = new Map(this.ctx.storage.kv.list<Row>())
-  #frozen = { atMs: 0, hops: [] as readonly ListedHop[] }
+export class HopDirectory implements HopDirectoryService {
+  readonly #settings
+  readonly #listedMs: number
+  readonly #tables: Tables
+  readonly #rows: Map<string, Row>
+  #frozen: typeof rounds.$inferSelect
+
+  constructor(ctx: DurableObjectState, env: PrivateSettings) {
+    this.#settings = readSettings(PRIVATE_SETTINGS, env)
+    this.#listedMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
+    this.#tables = new Tables(ctx.storage, migrations)
+    const db = this.#tables.read()
+    this.#rows = new Map(
+      db
+        ?.select()
+        .from(hops)
+        .all()
+        .map((row) => [row.id, row]),
+    )
+    this.#frozen = db?.select().from(rounds).get() ?? { one: 1, atMs: 0, hops: [] }
+  }
 
   /** Leaves out the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
     // All readers of one round get the same hops. Otherwise a hop could give each a key of its own.
     const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
-    if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs))
-      this.#frozen = { atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
+    if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
       atMs: Date.now(),
       frozenAtMs: this.#frozen.atMs,
@@ -61,6 +74,7 @@ export class HopDirectory extends EdgeObject<PrivateSettings> {
     const nowMs = Date.now()
     const recordsAtMs = known?.records.join() === records.join() ? known.recordsAtMs : nowMs
     this.#save({
+      id: peer.id,
       hop: { ...peer, layer, users, records, recordsAtMs },
       renewedAtMs: nowMs,
       stored: stored.filter(({ atMs }) => nowMs - atMs < this.#listedMs),
@@ -78,19 +92,24 @@ export class HopDirectory extends EdgeObject<PrivateSettings> {
     })
   }
 
-  /** Answers GET /health. */
-  probe(): void {}
+  /** The round is stored, because the object may sleep between two readers. An empty list is not, so that reading alone stores nothing. */
+  #freeze(rows: readonly Row[]): void {
+    const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
+    if (rows.length > 0)
+      this.#tables.write().insert(rounds).values(set).onConflictDoUpdate({ target: rounds.one, set }).run()
+    this.#frozen = set
+  }
 
   #save(row: Row): void {
-    this.#rows.set(row.hop.id, row)
-    this.ctx.storage.kv.put(row.hop.id, row)
+    this.#tables.write().insert(hops).values(row).onConflictDoUpdate({ target: hops.id, set: row }).run()
+    this.#rows.set(row.id, row)
   }
 
   #current(): Row[] {
     for (const [id, { renewedAtMs }] of this.#rows) {
       if (Date.now() - renewedAtMs < this.#listedMs) continue
       this.#rows.delete(id)
-      this.ctx.storage.kv.delete(id)
+      this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
     }
     return [...this.#rows.values()]
   }

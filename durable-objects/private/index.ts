@@ -1,3 +1,6 @@
-// The Durable Object class of private routes.
+// Private routes in Durable Objects: the directory of hops.
 
-export { HopDirectory } from './hop-directory.ts'
+import type { ObjectFeature } from '../core/feature.ts'
+import { HopDirectory } from './hop-directory.ts'
+
+export const privateRoutes: ObjectFeature = { name: 'private', services: { hops: HopDirectory } }

@@ -1,45 +1,48 @@
-// Lists the objects that store something, because a Worker cannot ask Cloudflare for them. Sixteen catalogs share the work.
+// The Bookkeeper service that lists the objects that store something, because a Worker cannot ask Cloudflare for them. One catalog
+// serves the whole deployment, because an object calls it only at its first write and when it is deleted.
 
+import { and, gte, lt, sql } from 'drizzle-orm'
 import { CATALOG_PAGE_MAX, TIME_TRAVEL_MS } from '../../protocol/recovery/limits.ts'
-import type { StoredObject } from '../../protocol/recovery/pages.ts'
-import { EdgeObject } from '../core/edge-object.ts'
+import type { CatalogService, StoredObject } from '../../protocol/recovery/pages.ts'
+import { Tables } from '../core/tables.ts'
+import { migrations } from './migrations/index.ts'
+import { objects } from './schema.ts'
 
-const TABLE = `CREATE TABLE IF NOT EXISTS objects (
-  name TEXT NOT NULL, binding TEXT NOT NULL, deleted_at_ms INTEGER, PRIMARY KEY (name, binding)) WITHOUT ROWID`
-const LIST = `SELECT name, binding FROM objects
-  WHERE (name, binding) > (?, ?) AND name < ? ORDER BY name, binding LIMIT ${CATALOG_PAGE_MAX}`
 /** Sorts after the first character of each name. */
 const LAST_CHARACTER = '\u{10ffff}'
 
-export class BackupCatalog extends EdgeObject<unknown> {
-  note({ name, binding }: StoredObject, isDeleted: boolean): void {
-    const { sql } = this.ctx.storage
-    sql.exec(TABLE)
-    sql.exec('INSERT OR REPLACE INTO objects VALUES (?, ?, ?)', name, binding, isDeleted ? Date.now() : null)
+export class BackupCatalog implements CatalogService {
+  readonly #tables: Tables
+
+  constructor(ctx: DurableObjectState) {
+    this.#tables = new Tables(ctx.storage, migrations)
   }
 
-  /** Returns the next objects of a network, or of all. The list is complete when no object is returned. */
+  note(object: StoredObject, isDeleted: boolean): void {
+    const set = { deletedAtMs: isDeleted ? Date.now() : null }
+    const insert = this.#tables
+      .write()
+      .insert(objects)
+      .values({ ...object, ...set })
+    insert.onConflictDoUpdate({ target: [objects.name, objects.binding], set }).run()
+  }
+
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[] {
-    const { sql } = this.ctx.storage
-    sql.exec(TABLE)
+    const db = this.#tables.read()
+    if (db === undefined) return []
+    const { name, binding, deletedAtMs } = objects
     // '0' is the character after '/'.
     const [first, end] = network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
+    const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
     if (after === undefined)
-      sql.exec(
-        'DELETE FROM objects WHERE name >= ? AND name < ? AND deleted_at_ms < ?',
-        first,
-        end,
-        Date.now() - TIME_TRAVEL_MS,
-      )
-    const rows = sql.exec<{ name: string; binding: string }>(
-      LIST,
-      after?.name ?? first,
-      after?.binding ?? '',
-      end,
-    )
-    return [...rows].map(({ name, binding }) => ({ name, binding }))
+      db.delete(objects)
+        .where(and(gte(name, first), lt(name, end), isTooOld))
+        .run()
+    const isNext = sql`(${name}, ${binding}) > (${after?.name ?? first}, ${after?.binding ?? ''})`
+    const next = db
+      .select({ name, binding })
+      .from(objects)
+      .where(and(isNext, lt(name, end)))
+    return next.orderBy(name, binding).limit(CATALOG_PAGE_MAX).all()
   }
-
-  /** Called by the health route. */
-  probe(): void {}
 }

@@ -1,27 +1,28 @@
 // Backups, as a part of each object that stores something. An object restarts after its storage was replaced, because its memory is stale.
 
-import { NOT_BACKED_UP } from '../../protocol/recovery/limits.ts'
-import type { PageWrite, RecoveryQuestion } from '../../protocol/recovery/pages.ts'
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
+import { BACKED_UP } from '../../protocol/recovery/limits.ts'
+import { type PageWrite, type RecoveryQuestion, storeOf } from '../../protocol/recovery/pages.ts'
 import type { ObjectFeature, ObjectPart } from '../core/feature.ts'
-import { CatalogEntry, type Catalogs } from './catalog-entry.ts'
+import { deleteEverything } from '../core/storage-events.ts'
+import { BackupCatalog } from './catalog.ts'
+import { CatalogEntry } from './catalog-entry.ts'
 import { hasData, readPage } from './reader.ts'
 import { RESTORE_KEY, writePage } from './writer.ts'
-
-export { BackupCatalog } from './catalog.ts'
 
 /** By class. */
 const bindings = new WeakMap<object, string | undefined>()
 
 export const recovery: ObjectFeature = {
   name: 'recovery',
+  services: { catalog: BackupCatalog },
   attach(ctx, env, objectClass) {
     const { name } = ctx.id
-    const { BACKUP_CATALOGS: catalogs } = env as { readonly BACKUP_CATALOGS?: Catalogs }
-    if (name === undefined || catalogs === undefined) return undefined
+    if (name === undefined) return undefined
     if (!bindings.has(objectClass)) bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
     const binding = bindings.get(objectClass)
-    if (binding === undefined || NOT_BACKED_UP.includes(binding)) return undefined
-    return new Recovery(ctx, new CatalogEntry(ctx, catalogs, { binding, name }))
+    if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) return undefined
+    return new Recovery(ctx, new CatalogEntry(ctx, env as BookkeeperEnv, { binding, name }))
   },
 }
 
@@ -48,7 +49,9 @@ class Recovery implements ObjectPart {
       case 'read': {
         this.#life ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
-        return readPage(storage, question.cursor, alarmAtMs, `${this.#life}.${this.#entry.writes}`)
+        // SQLite counts every write since the object started, including those to key-value storage.
+        const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
+        return readPage(storage, question.cursor, alarmAtMs, `${this.#life}.${writes}`)
       }
       case 'write':
         return this.#write(question)
@@ -58,7 +61,7 @@ class Recovery implements ObjectPart {
         return this.#rewind(question.toMs)
       case 'erase':
         await this.#entry.settled
-        return this.#restartAfter(() => storage.deleteAll().then(() => this.#entry.settled))
+        return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
       case 'confirm':
         if (!(await this.#entry.renew())) throw new Error('the catalog does not answer')
         return storage.kv.get<string>(RESTORE_KEY) ?? (hasData(storage) ? undefined : 'empty')

@@ -70,10 +70,12 @@ type BatchReader = (afterKey: readonly unknown[] | undefined) => Item[]
 
 function entryReader({ kv }: DurableObjectStorage): BatchReader {
   return (key) =>
-    [...kv.list({ limit: PAGE_BATCH_ROWS, ...(key && { startAfter: String(key[0]) }) })].map((values) => ({
-      at: [ENTRIES, [values[0]]],
-      values,
-    }))
+    [...kv.list({ limit: PAGE_BATCH_ROWS, ...(key && { startAfter: String(key[0]) }) })]
+      .filter(([name]) => !name.startsWith(OWN_PREFIX))
+      .map((values) => ({
+        at: [ENTRIES, [values[0]]],
+        values,
+      }))
 }
 
 function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {

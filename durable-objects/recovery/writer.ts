@@ -1,5 +1,5 @@
 // Writes the pages of a backup into any object. Pages wait in a table of their own, and the last one replaces all data in one
-// transaction. So a restore that breaks off changes nothing.
+// transaction. So a restore that breaks off changes nothing. That table has no migrations, because it exists only during a restore.
 
 import { STAGED_ROW_BYTES } from '../../protocol/recovery/limits.ts'
 import type { Outcome, PageContent, PageWrite } from '../../protocol/recovery/pages.ts'
@@ -74,7 +74,8 @@ function stagedText(sql: SqlStorage, page: number): string {
 
 function clear(storage: DurableObjectStorage): void {
   for (const table of tablesOf(storage)) storage.sql.exec(`DROP TABLE ${quoted(table)}`)
-  for (const key of Array.from(storage.kv.list(), ([key]) => key)) storage.kv.delete(key)
+  for (const key of Array.from(storage.kv.list(), ([key]) => key))
+    if (!key.startsWith(OWN_PREFIX)) storage.kv.delete(key)
 }
 
 function insert({ sql, kv }: DurableObjectStorage, { schema = [], rows, entries }: PageContent): void {

@@ -44,7 +44,8 @@ import type {
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { type LeaseSettings, Leases } from '../core/leases.ts'
-import { withTimeout } from '../core/timeout.ts'
+import { OrderedCalls } from '../core/object-calls.ts'
+import { rejectIfLate } from '../core/timeout.ts'
 import {
   addressTags,
   answerClose,
@@ -86,7 +87,11 @@ export class TopicRelay extends EdgeObject<Settings> {
   readonly #alarm: Alarm
   readonly #leases: Leases
   /** Calls through one stub keep their order. */
-  readonly #stubs = new Map<string, RelayStub>()
+  readonly #relays = new OrderedCalls((node: string) => {
+    const locationHint = regionOfNode(node)
+    const name = relayObjectName(this.#topic, node)
+    return this.env.TOPIC_RELAYS.getByName(name, locationHint && { locationHint }) as unknown as RelayStub
+  })
   readonly #calls = new Set<Promise<unknown>>()
   #keys: RelayKeys | undefined
   /** Frames are handled one after another, although verification is asynchronous. */
@@ -308,20 +313,8 @@ export class TopicRelay extends EdgeObject<Settings> {
 
   /** Tries twice. After that, the machine sees to it that the subscribers behind that object are told. */
   async #call(node: string, call: RelayCall): Promise<void> {
-    let tally: Tally | undefined
-    for (let attempt = 0; attempt < 2 && tally === undefined; attempt++) {
-      const locationHint = regionOfNode(node)
-      const stub =
-        this.#stubs.get(node) ??
-        (this.env.TOPIC_RELAYS.getByName(
-          relayObjectName(this.#topic, node),
-          locationHint && { locationHint },
-        ) as unknown as RelayStub)
-      this.#stubs.set(node, stub)
-      tally = await withTimeout(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
-      // A stub stays broken after a failure.
-      if (tally === undefined) this.#stubs.delete(node)
-    }
+    const relay = (stub: RelayStub) => rejectIfLate(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
+    const tally = await this.#relays.call(node, relay).catch(() => undefined)
     this.#give({ kind: 'reply', from: node, call, tally })
   }
 

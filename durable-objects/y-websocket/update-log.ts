@@ -1,23 +1,29 @@
 // The updates of a Yjs document in SQLite. A room stores nothing until its first update.
 
 import { UPDATE_ROW_BYTES_MAX } from '../../protocol/y-websocket/limits.ts'
-
-/** A part of an update. `start` is its offset, and `total` is the length of the update. */
-type Row = { start: number; total: number; part: ArrayBuffer }
+import { Tables } from '../core/tables.ts'
+import { migrations } from './migrations/index.ts'
+import { updates } from './schema.ts'
 
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
+  readonly #tables: Tables
   updates = 0
   bytes = 0
 
   /** Calls `onUpdate` with each stored update, the oldest first. */
   constructor(storage: DurableObjectStorage, onUpdate: (update: Uint8Array) => void) {
     this.#storage = storage
-    if (storage.sql.exec("SELECT 1 FROM sqlite_master WHERE name = 'updates'").toArray().length === 0) return
+    this.#tables = new Tables(storage, migrations)
     let update = new Uint8Array()
-    for (const { start, total, part } of storage.sql.exec<Row>('SELECT * FROM updates ORDER BY id')) {
+    for (const { start, total, part } of this.#tables
+      .read()
+      ?.select()
+      .from(updates)
+      .orderBy(updates.id)
+      .all() ?? []) {
       if (start === 0) update = new Uint8Array(total)
-      update.set(new Uint8Array(part), start)
+      update.set(part, start)
       if (start + part.byteLength < total) continue
       this.updates++
       this.bytes += total
@@ -31,7 +37,7 @@ export class UpdateLog {
 
   replace(snapshot: Uint8Array): void {
     this.#storage.transactionSync(() => {
-      if (this.updates > 0) this.#storage.sql.exec('DELETE FROM updates')
+      this.#tables.read()?.delete(updates).run()
       this.updates = 0
       this.bytes = 0
       this.#insert(snapshot)
@@ -39,14 +45,10 @@ export class UpdateLog {
   }
 
   #insert(update: Uint8Array): void {
-    const { sql } = this.#storage
-    if (this.updates === 0)
-      sql.exec(
-        'CREATE TABLE IF NOT EXISTS updates (id INTEGER PRIMARY KEY, start INTEGER, total INTEGER, part BLOB)',
-      )
+    const db = this.#tables.write()
     for (let start = 0; start < update.length; start += UPDATE_ROW_BYTES_MAX) {
       const part = update.subarray(start, start + UPDATE_ROW_BYTES_MAX)
-      sql.exec('INSERT INTO updates (start, total, part) VALUES (?, ?, ?)', start, update.length, part)
+      db.insert(updates).values({ start, total: update.length, part }).run()
     }
     this.updates++
     this.bytes += update.length

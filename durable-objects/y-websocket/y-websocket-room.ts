@@ -13,6 +13,7 @@ import {
 import { EXPIRES_HEADER, Y_WEBSOCKET_LIMITS } from '../../protocol/y-websocket/limits.ts'
 import { CompatSockets } from '../core/compat-sockets.ts'
 import { EdgeObject } from '../core/edge-object.ts'
+import { deleteEverything } from '../core/storage-events.ts'
 import { Expiry, type ExpirySettings } from './expiry.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
@@ -72,7 +73,7 @@ export class YWebsocketRoom extends EdgeObject<ProtectionSettings & ExpirySettin
   override async alarm(): Promise<void> {
     if (!this.#expiry.hasExpired(this.#sockets.all.length > 0)) return
     this.#document = new StoredYDoc(this.ctx.storage)
-    await this.ctx.storage.deleteAll()
+    await deleteEverything(this.ctx.storage)
   }
 
   isNew(): boolean {

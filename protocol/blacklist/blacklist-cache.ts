@@ -1,65 +1,58 @@
-// Caches the blacklists of registries in a Worker or a Durable Object. The caller fetches the lists. The cache
-// decides when to fetch one again, and gives the verdict on a peer.
+// The copies of blacklists that a Worker or Durable Object keeps in memory. The caller fetches the lists. A copy says when that is
+// necessary, and whether a peer is banned.
 
+import { type BookkeeperEnv, bookkeeper } from '../core/bookkeeper.ts'
 import { type PeerId, peerIdText } from '../core/peer-id.ts'
-import { LISTED_FRESH_MS, LISTED_KEPT_MS, LISTED_LISTS_MAX, LISTED_STALE_MS } from './limits.ts'
-import type { ListedPeers } from './types.ts'
+import { COPIES_MAX, FETCH_PAUSE_MS } from './limits.ts'
+import type { Ban, BlacklistService, ListedPeers } from './types.ts'
 
-/** `unknown`: the cache has no list that is younger than `LISTED_KEPT_MS`. */
-export type BlacklistVerdict =
-  | { readonly kind: 'clear' }
-  | { readonly kind: 'listed'; readonly untilMs: number | null }
-  | { readonly kind: 'unknown' }
+export const blacklistClient = (env: BookkeeperEnv, network: string) =>
+  bookkeeper<BlacklistService>(env, 'blacklist', `${network}/`)
 
-export const CLEAR: BlacklistVerdict = { kind: 'clear' }
+/** The copy of one network's list. It bans nobody until its first update. */
+export class BlacklistCopy {
+  version: string | undefined
+  #bans = new Map<PeerId, Ban>()
+  #fetchedAtMs = Number.NEGATIVE_INFINITY
+  #pausedUntilMs = 0
 
-/** When to fetch the list again: not now, in the background (`meanwhile`), or before the verdict (`first`). */
-export type RefreshMode = 'no' | 'meanwhile' | 'first'
+  needsFetch(ageMsMax: number, nowMs: number): boolean {
+    return nowMs - this.#fetchedAtMs >= ageMsMax && nowMs >= this.#pausedUntilMs
+  }
 
-interface Known {
-  readonly version: string
-  readonly untilMs: ReadonlyMap<PeerId, number | null>
-  readonly atMs: number
-  /** Another caller is fetching the list. Until this time, no further fetch starts. */
-  askedUntilMs: number
+  /** Holds back further fetches after one has failed. */
+  pauseFetches(nowMs: number): void {
+    this.#pausedUntilMs = nowMs + FETCH_PAUSE_MS
+  }
+
+  /** `list` is undefined if it has not changed. */
+  update(list: ListedPeers | undefined, nowMs: number): void {
+    this.#fetchedAtMs = nowMs
+    this.#pausedUntilMs = 0
+    if (list === undefined) return
+    this.version = list.version
+    this.#bans = new Map(list.peers.map((ban) => [ban.id, ban]))
+  }
+
+  /** Includes peers whose ban has ended since the list last changed. */
+  ids(): Iterable<PeerId> {
+    return this.#bans.keys()
+  }
+
+  banOf(peer: Uint8Array, nowMs: number): Ban | undefined {
+    const ban = this.#bans.size === 0 ? undefined : this.#bans.get(peerIdText(peer))
+    return ban !== undefined && nowMs < (ban.untilMs ?? Number.POSITIVE_INFINITY) ? ban : undefined
+  }
 }
 
-/** Lists by the name of their registry. */
 export class BlacklistCache {
-  readonly #lists = new Map<string, Known>()
+  readonly #copies = new Map<string, BlacklistCopy>()
 
-  /** Returns `meanwhile` to one caller, which must fetch the list. Others get `no` for the next `LISTED_FRESH_MS`. */
-  asking(registry: string, nowMs: number): RefreshMode {
-    const known = this.#lists.get(registry)
-    if (known === undefined || nowMs - known.atMs >= LISTED_STALE_MS) return 'first'
-    if (nowMs - known.atMs < LISTED_FRESH_MS || nowMs < known.askedUntilMs) return 'no'
-    known.askedUntilMs = nowMs + LISTED_FRESH_MS
-    return 'meanwhile'
-  }
-
-  versionOf(registry: string): string | undefined {
-    return this.#lists.get(registry)?.version
-  }
-
-  /** Stores a fetched list. `list` is undefined if it has not changed. */
-  told(registry: string, list: ListedPeers | undefined, nowMs: number): void {
-    const before = this.#lists.get(registry)
-    if (this.#lists.size >= LISTED_LISTS_MAX && before === undefined) this.#lists.clear()
-    const heard = { atMs: nowMs, askedUntilMs: 0 }
-    if (list !== undefined) {
-      const untilMs = new Map(list.peers.map((peer) => [peer.id, peer.untilMs]))
-      this.#lists.set(registry, { version: list.version, untilMs, ...heard })
-    } else if (before !== undefined) this.#lists.set(registry, { ...before, ...heard })
-  }
-
-  verdict(registry: string, peer: Uint8Array, nowMs: number): BlacklistVerdict {
-    const known = this.#lists.get(registry)
-    if (known === undefined || nowMs - known.atMs >= LISTED_KEPT_MS) return { kind: 'unknown' }
-    if (known.untilMs.size === 0) return CLEAR
-    const untilMs = known.untilMs.get(peerIdText(peer))
-    return untilMs === undefined || (untilMs !== null && untilMs <= nowMs)
-      ? CLEAR
-      : { kind: 'listed', untilMs }
+  of(network: string): BlacklistCopy {
+    if (this.#copies.size >= COPIES_MAX && !this.#copies.has(network)) this.#copies.clear()
+    const copy = this.#copies.get(network) ?? new BlacklistCopy()
+    this.#copies.set(network, copy)
+    return copy
   }
 }
 

@@ -25,7 +25,7 @@ export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as cons
 /** Each period of this length without a new listing forgives one strike. The next listing is then a step shorter. */
 export const LISTING_FORGIVEN_MS = 86_400_000
 
-/** Offenders that a registry stores, listed or not: 4,096 × 200 bytes. Above it, peers without a listing are forgotten first. */
+/** Offenders that a network stores, listed or not: 4,096 × 200 bytes. Above it, peers without a listing are forgotten first. */
 export const OFFENDERS_KNOWN_MAX = 4_096
 /** The length of an administrator's note on a listing. */
 export const LISTING_NOTE_LENGTH_MAX = 500
@@ -33,17 +33,14 @@ export const LISTING_NOTE_LENGTH_MAX = 500
 export const LISTING_BODY_BYTES_MAX = 4 * KIB
 /** The latest time that a `Date` can hold. A listing without an end has `null` instead. */
 export const LISTING_UNTIL_MS_MAX = 8_640_000_000_000_000
-/** A Worker or object uses a cached list for this long without fetching it again. */
-export const LISTED_FRESH_MS = 10_000
-/** Up to this age, a cached list is used while a new one is fetched. Above it, callers wait for the new list. */
-export const LISTED_STALE_MS = 30_000
-/** Up to this age, a cached list is used if the registry cannot be reached. Above it, the verdict is `unknown`. */
-export const LISTED_KEPT_MS = 600_000
-/** Lists that an isolate caches, each up to 4,096 × 80 bytes and mostly empty. Above it, the cache is cleared. */
-export const LISTED_LISTS_MAX = 256
 
-/** How often an object checks an active peer against the list. A peer that was reported elsewhere can go on for this long. */
-export const JUDGED_EVERY_MS = 30_000
-
-/** Entries of the audit trail that a registry keeps. Above it, the oldest are deleted. */
-export const AUDIT_KEPT_MAX = 1_000
+/** A join, a busy object and a banned peer refresh a copy of the list that is older than this. */
+export const COPY_FRESH_MS = 30_000
+/** Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore costs at most 12 requests an hour. */
+export const COPY_QUIET_MS = 300_000
+/** An object counts as busy after this many messages. Cloudflare bills them as five requests, and the check adds one. */
+export const MESSAGES_PER_CHECK = 100
+/** The backoff after a fetch of the list that failed or has not been answered yet. */
+export const FETCH_PAUSE_MS = 10_000
+/** Copies that an isolate keeps, each up to 4,096 × 80 bytes and mostly empty. Above it, the cache is cleared. */
+export const COPIES_MAX = 256

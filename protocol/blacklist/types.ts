@@ -1,7 +1,7 @@
-// Types of the blacklist: listings, the terms an administrator sets, and entries of the audit trail.
+// Types of the blacklist: listings, the terms an administrator sets, and the service that stores them.
 
 import type { PeerId } from '../core/peer-id.ts'
-import type { Offence, OffenceCounts } from './offences.ts'
+import type { Offence, OffenceCounts, OffenceReport } from './offences.ts'
 
 /** An entry of the blacklist, as administrators see it. */
 export interface Listing {
@@ -50,19 +50,25 @@ export type BlacklistEffect =
   | { readonly kind: 'keep'; readonly offender: Offender }
   | { readonly kind: 'forget'; readonly id: PeerId }
 
-/** The list that Workers and objects cache. */
+export type Ban = Pick<Listing, 'id' | 'untilMs'>
+
+/** The list that Workers and objects copy. */
 export interface ListedPeers {
-  /** Changes with every change of the list. A restarted registry never uses an old version again. */
+  /** Changes with every change of the list. */
   readonly version: string
-  readonly peers: readonly { readonly id: PeerId; readonly untilMs: number | null }[]
+  readonly peers: readonly Ban[]
 }
 
-export type AuditEntry = {
-  readonly atMs: number
-  readonly id: PeerId
-  readonly by: 'admin'
-  readonly note: string
-} & (
-  | { readonly act: 'list'; readonly reason: AdminTerms['reason']; readonly untilMs: number | null }
-  | { readonly act: 'unlist' }
-)
+/** The Bookkeeper service that stores a network's blacklist. */
+export interface BlacklistService {
+  /** Returns undefined if nothing has changed since this version. */
+  listedSince(version: string | undefined): ListedPeers | undefined
+  /** Counts the offences, and then answers like `listedSince`. */
+  offended(report: OffenceReport, version?: string): ListedPeers | undefined
+  listing(peer: Uint8Array): Listing | undefined
+  listings(): readonly Listing[]
+  /** Returns undefined if the list is full. */
+  list(peer: Uint8Array, terms: AdminTerms): Listing | undefined
+  /** Returns false if the peer was not listed. */
+  unlist(peer: Uint8Array): boolean
+}

@@ -76,3 +76,10 @@ export function censusOf(listed: readonly Hop[]): Census {
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }
 }
+
+/** The Bookkeeper service that lists the hops of one network. */
+export interface HopDirectoryService {
+  list(sinceMs: number): HopList
+  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined
+  stored(hop: PeerId, id: string): void
+}

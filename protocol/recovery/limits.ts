@@ -1,26 +1,23 @@
-// Limits of backups, and the classes that they leave out.
+// Limits of backups, and what they contain.
 
 import { MIB } from '../core/units.ts'
 
-/** The bindings of classes that store only the state of open sockets, or of the deployment's operation. All others are backed up. */
-export const NOT_BACKED_UP: readonly string[] = [
-  'BACKUP_CATALOGS',
-  'CONNECTION_COUNTERS',
-  'BOOKKEEPERS',
-  'HOP_DIRECTORIES',
-  'PEERJS_SHARDS',
-  'ROOMS',
-  'TOPIC_REGISTRIES',
-  'TOPIC_RELAYS',
-  'TRACKERS',
-  'TUNNEL_INBOXES',
-  'Y_WEBRTC_HUBS',
+/**
+ * The stores that backups read and restores write: classes by their binding, and Bookkeeper services by their name. A test fails if a
+ * store is neither listed here nor left out on purpose. The audit log must never be listed, because a restore could then erase it.
+ */
+export const BACKED_UP: readonly string[] = [
+  'AGREEMENT_LOGS',
+  'DOCUMENT_LOGS',
+  'MAILBOXES',
+  'SHARDS',
+  'Y_WEBSOCKET_ROOMS',
+  'blacklist',
 ]
 
-export const CATALOGS = 16
-/** Objects in one answer of a catalog. */
+/** Objects in one answer of the catalog. */
 export const CATALOG_PAGE_MAX = 1_000
-/** Cloudflare can restore an object to any time of this period. So a catalog keeps deleted objects that long. */
+/** Cloudflare can restore an object to any time of this period. So the catalog keeps deleted objects that long. */
 export const TIME_TRAVEL_MS = 30 * 86_400_000
 
 /** A page ends with the row that takes it above this length. */

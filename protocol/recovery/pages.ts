@@ -1,9 +1,23 @@
 // The format of backups. The storage of an object is a sequence of pages, whatever its class and its tables.
 
+import { parseBookkeeperName } from '../core/bookkeeper.ts'
+
 export interface StoredObject {
   /** The binding of its class in wrangler.toml. */
   readonly binding: string
   readonly name: string
+}
+
+/** Returns the name under which `BACKED_UP` and `restore --only` know an object's kind. */
+export function storeOf({ binding, name }: StoredObject): string {
+  return binding === 'BOOKKEEPERS' ? parseBookkeeperName(name).service : binding
+}
+
+/** The Bookkeeper service that lists the objects that store something. */
+export interface CatalogService {
+  note(object: StoredObject, isDeleted: boolean): void
+  /** Returns the next objects of a network, or of all. The list is complete when no object is returned. */
+  list(network: string | undefined, after: StoredObject | undefined): StoredObject[]
 }
 
 /** Values are JSON, as durable-objects/recovery/values.ts writes them. */

@@ -1,6 +1,6 @@
 // Example applications, and their billed amounts in a month.
 
-import { JUDGED_EVERY_MS } from '../../protocol/blacklist/limits.ts'
+import { COPY_QUIET_MS } from '../../protocol/blacklist/limits.ts'
 import {
   LETTER_BYTES,
   MAILBOX_BYTES,
@@ -76,7 +76,7 @@ export function monthOf(app: Application): Usage {
 
 /** Blacklist checks for relayed messages. Rare messages cause one each. */
 function lookedUp({ hours, messages, relayedShare }: Application): number {
-  return Math.min(messages * relayedShare, (hours * HOUR_MS) / JUDGED_EVERY_MS)
+  return Math.min(messages * relayedShare, (hours * HOUR_MS) / COPY_QUIET_MS)
 }
 
 function mailOf({ users, visits, hours, letters }: Application, days: number): (readonly [number, Usage])[] {

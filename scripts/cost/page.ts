@@ -1,7 +1,7 @@
 // Writes docs/cost.md from prices and counters, so that no figure in it is typed by hand.
 
 import { DASHBOARD_ASKS_MS } from '../../dashboard/network/limits.ts'
-import { JUDGED_EVERY_MS, LISTED_FRESH_MS } from '../../protocol/blacklist/limits.ts'
+import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../protocol/blacklist/limits.ts'
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
@@ -291,7 +291,7 @@ ${perMillion([
   ['hours of a client with several edges: checks for a drain', drainChecksHour],
 ])}
 
-The edge checks an active peer against the blacklist every ${count(JUDGED_EVERY_MS / 1_000)} s. Objects of one isolate share the answers of the last ${count(LISTED_FRESH_MS / 1_000)} s. It does not check a peer that only sends pings and
+The edge checks an active peer against the blacklist every ${count(COPY_QUIET_MS / 1_000)} s. Objects of one isolate share the answers of the last ${count(COPY_FRESH_MS / 1_000)} s. It does not check a peer that only sends pings and
 reports.
 
 ${watching()}

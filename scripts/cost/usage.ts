@@ -1,7 +1,7 @@
 // The billed amounts of each action. Tests count rows and stored bytes in real objects (test/mail/row-cost.edge.test.ts), and checks
 // for vanished members with the function that plans them. Requests and messages are those of the protocol. The page names assumptions.
 
-import { JUDGED_EVERY_MS } from '../../protocol/blacklist/limits.ts'
+import { COPY_QUIET_MS } from '../../protocol/blacklist/limits.ts'
 import { DRAIN_CHECK_MS } from '../../protocol/core/failover/limits.ts'
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
@@ -110,7 +110,7 @@ export function watchedRoomHour(members: number): Usage {
 }
 
 /** Checks of an active peer against the blacklist. This is the most, because one request serves several peers. */
-export const speakingHour = usageOf({ objectRequests: HOUR_MS / JUDGED_EVERY_MS })
+export const speakingHour = usageOf({ objectRequests: HOUR_MS / COPY_QUIET_MS })
 
 /** `busy` registries have rooms. All watchers within one isolate share these requests. */
 export function watcherHour(busy: number): Usage {

@@ -2,71 +2,44 @@
 
 import { describe, expect, it } from 'vitest'
 import { BlacklistCache, retryAfterMsOf } from '../../protocol/blacklist/blacklist-cache.ts'
-import {
-  LISTED_FRESH_MS,
-  LISTED_KEPT_MS,
-  LISTED_LISTS_MAX,
-  LISTED_STALE_MS,
-} from '../../protocol/blacklist/limits.ts'
+import { COPIES_MAX, COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../protocol/blacklist/limits.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { BucketTable } from '../../protocol/core/rate-limit/bucket-table.ts'
 
 const mallory = new Uint8Array(32).fill(1)
 const alice = new Uint8Array(32).fill(2)
 const NOW = 1_000_000
-const listOf = (version: string, untilMs: number | null = null) => ({
-  version,
-  peers: [{ id: peerIdText(mallory), untilMs }],
-})
 
 describe('a cached list', () => {
-  it('blacklist cache: reloads a stale list in the background, and an outdated one before its next use', () => {
-    const lists = new BlacklistCache()
-    expect(lists.asking('n/1', NOW)).toBe('first')
-    expect(lists.verdict('n/1', mallory, NOW)).toEqual({ kind: 'unknown' })
-    lists.told('n/1', listOf('a'), NOW)
-    expect(lists.asking('n/1', NOW + LISTED_FRESH_MS - 1)).toBe('no')
-    expect(lists.verdict('n/1', mallory, NOW)).toEqual({ kind: 'listed', untilMs: null })
-    expect(lists.verdict('n/1', alice, NOW)).toEqual({ kind: 'clear' })
-    expect(lists.asking('n/1', NOW + LISTED_FRESH_MS)).toBe('meanwhile')
-    expect(lists.asking('n/1', NOW + 2 * LISTED_FRESH_MS - 1)).toBe('no')
-    expect(lists.asking('n/1', NOW + 2 * LISTED_FRESH_MS)).toBe('meanwhile')
-    expect(lists.asking('n/1', NOW + LISTED_STALE_MS)).toBe('first')
+  const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
+
+  it('blacklist cache: fetches an unknown or old list, and backs off after a failure', () => {
+    const copy = new BlacklistCache().of('n')
+    expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
+    copy.pauseFetches(NOW - FETCH_PAUSE_MS)
+    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([false, true])
+    copy.update(list, NOW)
+    expect([-1, 0].map((ms) => copy.needsFetch(COPY_FRESH_MS, NOW + COPY_FRESH_MS + ms))).toEqual([
+      false,
+      true,
+    ])
   })
 
-  it('blacklist cache: treats an unchanged list as fresh', () => {
-    const lists = new BlacklistCache()
-    lists.told('n/1', listOf('a'), NOW)
-    expect(lists.versionOf('n/1')).toBe('a')
-    lists.told('n/1', undefined, NOW + LISTED_STALE_MS)
-    expect(lists.asking('n/1', NOW + LISTED_STALE_MS)).toBe('no')
-    expect(lists.verdict('n/1', mallory, NOW + LISTED_STALE_MS).kind).toBe('listed')
-    lists.told('forgotten meanwhile', undefined, NOW)
-    expect(lists.verdict('forgotten meanwhile', mallory, NOW).kind).toBe('unknown')
+  it('blacklist cache: keeps the bans of an unchanged list, and ends a ban on time without a fetch', () => {
+    const copy = new BlacklistCache().of('n')
+    copy.update(list, NOW)
+    copy.update(undefined, NOW + 1)
+    expect(copy.banOf(alice, NOW)).toBeUndefined()
+    expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
   })
 
-  it('blacklist cache: uses a list that cannot be reloaded until it is too old', () => {
-    const lists = new BlacklistCache()
-    lists.told('n/1', listOf('a'), NOW)
-    expect(lists.verdict('n/1', alice, NOW + LISTED_KEPT_MS - 1).kind).toBe('clear')
-    expect(lists.verdict('n/1', alice, NOW + LISTED_KEPT_MS).kind).toBe('unknown')
-  })
-
-  it('blacklist cache: ends a ban on time without a reload', () => {
-    const lists = new BlacklistCache()
-    lists.told('n/1', listOf('a', NOW + 5), NOW)
-    expect(lists.verdict('n/1', mallory, NOW + 4).kind).toBe('listed')
-    expect(lists.verdict('n/1', mallory, NOW + 5).kind).toBe('clear')
-  })
-
-  it('blacklist cache: evicts the oldest list when it has too many', () => {
-    const lists = new BlacklistCache()
-    for (let n = 0; n < LISTED_LISTS_MAX; n++) lists.told(`n/${n}`, listOf('a'), NOW)
-    lists.told('n/1', listOf('b'), NOW)
-    expect([lists.versionOf('n/0'), lists.versionOf('n/1')]).toEqual(['a', 'b'])
-    lists.told(`n/${LISTED_LISTS_MAX}`, listOf('a'), NOW)
-    expect(lists.versionOf('n/0')).toBeUndefined()
-    expect(lists.versionOf(`n/${LISTED_LISTS_MAX}`)).toBe('a')
+  it('blacklist cache: forgets its copies when it has too many', () => {
+    const cache = new BlacklistCache()
+    cache.of('first').update(list, NOW)
+    for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
+    expect(cache.of('first').version).toBe('a')
+    cache.of('one more')
+    expect(cache.of('first').version).toBeUndefined()
   })
 
   it('retryAfterMsOf(): fits the end of a ban into the 32 bits of a refusal', () => {

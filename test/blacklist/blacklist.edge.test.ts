@@ -3,12 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
-import {
-  AUDIT_KEPT_MAX,
-  JUDGED_EVERY_MS,
-  LISTED_FRESH_MS,
-  LISTING_UNTIL_MS_MAX,
-} from '../../protocol/blacklist/limits.ts'
+import { COPY_QUIET_MS, LISTING_UNTIL_MS_MAX } from '../../protocol/blacklist/limits.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
@@ -75,9 +70,8 @@ describe('a peer that an administrator lists', () => {
       const home = await MailSocket.owner(owner)
       await home.next('ready')
       await lists(owner.id, network)
-      // Rooms and mailboxes read the list again every half minute.
       const now = Date.now.bind(Date)
-      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + JUDGED_EVERY_MS + LISTED_FRESH_MS)
+      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_QUIET_MS)
       home.send({ kind: 'ack', ids: [] })
       expect(await home.closing()).toMatchObject(BLACKLISTED)
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
@@ -231,24 +225,6 @@ describe('admin routes', () => {
         expect((await guess(`${n}`)).status).toBe(403)
         expect((await guess(ADMIN_TOKEN)).status).toBe(200)
       }
-    }))
-
-  it('audit log: records each listing and removal with its time and note', () =>
-    administered(async () => {
-      const [peer, network] = [newPeer(), 'audited']
-      const untilMs = Date.now() + 60_000
-      await lists(peer, network, { reason: 'flooding', untilMs, note: 'first' })
-      await lists(peer, network)
-      await unlists(peer, network)
-      await unlists(peer, network)
-      const { body } = await asAdmin('GET', `/network/audit?network=${network}`)
-      const by = { atMs: expect.any(Number), id: peerIdText(peer), by: 'admin' }
-      expect(body.entries).toEqual([
-        { ...by, act: 'unlist', note: '' },
-        { ...by, act: 'list', reason: 'admin', untilMs: null, note: '' },
-        { ...by, act: 'list', reason: 'flooding', untilMs, note: 'first' },
-      ])
-      expect(AUDIT_KEPT_MAX).toBeGreaterThan(100)
     }))
 
   it('POST /network/blacklist: rejects malformed bodies', () =>

@@ -1,4 +1,4 @@
-// When the blacklist cannot be read, the edge issues no new passes. Existing passes stay valid (decision 17).
+// When the blacklist cannot be read, the edge stays open and enforces the bans that it knows (decision 17).
 
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
@@ -21,14 +21,14 @@ const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Sub
 /** Runs a function while every call to a blacklist object fails, as when the platform cannot place the object. */
 async function withoutBlacklists<T>(run: () => Promise<T>): Promise<T> {
   const bindings = env as unknown as Record<string, unknown>
-  const { BLACKLISTS } = bindings
+  const { BOOKKEEPERS } = bindings
   const away = () => Promise.reject(new Error('the object cannot be reached'))
   const stub = new Proxy({}, { get: () => away })
-  bindings.BLACKLISTS = { getByName: () => stub }
+  bindings.BOOKKEEPERS = { getByName: () => stub }
   try {
     return await run()
   } finally {
-    bindings.BLACKLISTS = BLACKLISTS
+    bindings.BOOKKEEPERS = BOOKKEEPERS
   }
 }
 
@@ -53,11 +53,9 @@ async function asksForPass(network: string, signing = newKey()) {
   }
 }
 
-it('new pass: is refused while the blacklist cannot be read, and issued afterwards', () =>
+it('new pass: is issued while the blacklist cannot be read', () =>
   deployedWith({ STAMP_BITS: '3' }, async () => {
-    const refused = await withoutBlacklists(() => asksForPass('unjudged'))
-    expect([refused.status, refused.body.error?.code]).toEqual([503, 'busy'])
-    expect((await asksForPass('unjudged')).status).toBe(200)
+    expect((await withoutBlacklists(() => asksForPass('unjudged'))).status).toBe(200)
   }))
 
 it('existing pass: is accepted while the blacklist cannot be read', () =>

@@ -165,16 +165,16 @@ function blacklistOf(peers: Named, atMs: number) {
 }
 
 function auditOf(peers: Named, atMs: number) {
-  const entry = (at: number, act: string, agoMs: number, note: string, terms = {}) => {
-    return { atMs: atMs - agoMs, act, id: idAt(peers, at), by: 'admin', note, ...terms }
+  const entry = (at: number, action: string, agoMs: number, status: number, more = {}) => {
+    const details = { network: 'default', id: idAt(peers, at), ...more }
+    return { atMs: atMs - agoMs, action, details, address: '203.0.113.7', status }
   }
-  const forGood = { reason: 'admin', untilMs: null }
-  const forAWhile = { reason: 'flooding', untilMs: atMs - 20 * MINUTE_MS }
+  const ban = 'POST /network/blacklist'
   return {
     entries: [
-      entry(21, 'unlist', 55 * MINUTE_MS, ''),
-      entry(13, 'list', 190 * MINUTE_MS, 'sells passes, see ticket 118', forGood),
-      entry(21, 'list', 260 * MINUTE_MS, 'asked to be left alone while we look', forAWhile),
+      entry(21, 'DELETE /network/blacklist/:id', 55 * MINUTE_MS, 204),
+      entry(13, ban, 190 * MINUTE_MS, 201, { reason: 'admin', note: 'sells passes, see ticket 118' }),
+      entry(21, ban, 260 * MINUTE_MS, 201, { reason: 'flooding' }),
     ],
   }
 }

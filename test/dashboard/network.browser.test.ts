@@ -210,7 +210,7 @@ describe('administration', () => {
     await tab.find('#blacklist-note').press('Enter')
     await tab.says('#blacklist-said', 'One peer is on it.')
     await tab.says('#blacklist-rows', MARKUP)
-    await tab.says('#audit-rows', /Put on the blacklist.*Added by an administrator/s)
+    await tab.says('#audit-rows', /POST \/network\/blacklist.*201.*reason: admin/s)
     expect(await tab.find('main img, main script').count()).toBe(0)
     expect(await edgeSaysOf(outlaw.id)).toMatchObject({
       reason: 'admin',
@@ -222,7 +222,7 @@ describe('administration', () => {
     await tab.says('#blacklist-rows button', 'Really?')
     await removal.click()
     await tab.says('#blacklist-said', 'The blacklist of this network is empty.')
-    await tab.says('#audit-rows', 'Taken off the blacklist')
+    await tab.says('#audit-rows', 'DELETE /network/blacklist/:id')
     // The edge knows the peer as soon as its room has reported.
     await expect.poll(() => edgeSaysOf(outlaw.id)).toBeNull()
   })

@@ -32,7 +32,7 @@ const TAKEN: Readonly<Record<(typeof PICTURES)[number], (tab: WatchingPage, url:
       await tab.page.setViewportSize({ ...SIZE, height: 800 })
       await tab.page.goto(`${url}/#admin`)
       await tab.givesToken('shown-to-nobody')
-      await tab.says('#audit-rows', 'Put on the blacklist')
+      await tab.says('#audit-rows', 'POST /network/blacklist')
     },
   }
 

@@ -15,7 +15,7 @@ import { summaryOf } from './summaries.ts'
 
 describe('GET /metrics', () => {
   it('GET /metrics: reports unknown health for a class of objects that was never called', async () => {
-    const health = { class: 'Blacklist', health: 'unknown' }
+    const health = { class: 'TunnelInbox', health: 'unknown' }
     expect((await Figures.read()).value('waypost_dependency_health', health)).toBe(1)
   })
 

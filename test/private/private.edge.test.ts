@@ -18,7 +18,7 @@ import { hash, passFor } from '../support/passes.ts'
 
 const APPLICATION = { users: 5, records: [toBase64url(new Uint8Array(HOP_RECORD_BYTES))] }
 const directoryOf = (network: string) =>
-  (env as unknown as { HOP_DIRECTORIES: DurableObjectNamespace }).HOP_DIRECTORIES.getByName(network)
+  (env as unknown as { BOOKKEEPERS: DurableObjectNamespace }).BOOKKEEPERS.getByName(`${network}/#hops`)
 
 async function post(network: string, path: string, peer: Uint8Array, body: object, asn?: number) {
   const address = asn === undefined ? {} : { 'CF-Connecting-IP': '203.0.113.7' }
@@ -68,12 +68,14 @@ it('directory: sends a record once, survives hibernation, and forgets a silent h
   ])
   const clock = vi.spyOn(Date, 'now').mockReturnValue(atMs + 90_000)
   expect((await list('quiet').finally(() => clock.mockRestore())).hops).toEqual([])
-  expect(await runInDurableObject(directoryOf('quiet'), (_, { storage }) => [...storage.kv.list()])).toEqual(
-    [],
-  )
+  expect(
+    await runInDurableObject(directoryOf('quiet'), (_, { storage }) =>
+      storage.sql.exec('SELECT * FROM hops').toArray(),
+    ),
+  ).toEqual([])
 })
 
-it('directory: gives all readers of one round the same hops, also if a hop changes its key', async () => {
+it('directory: gives all readers of one round the same hops, also if a hop changes its key and the directory sleeps', async () => {
   const [hop, startMs] = [newPeer(), Math.ceil(Date.now() / 30_000) * 30_000]
   const records = [toBase64url(new Uint8Array(HOP_RECORD_BYTES).fill(1))]
   const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
@@ -85,6 +87,7 @@ it('directory: gives all readers of one round the same hops, also if a hop chang
   await post('round', 'hops', hop, APPLICATION)
   await recordsAt(startMs)
   await post('round', 'hops', hop, { ...APPLICATION, records })
+  await evictDurableObject(directoryOf('round'))
   expect([await recordsAt(startMs + 29_999), await recordsAt(startMs + 30_000)]).toEqual([
     APPLICATION.records,
     records,

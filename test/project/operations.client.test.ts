@@ -57,7 +57,7 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['blacklist"', new RegExp(`"id":"${PEER}".*"note":"sends spam"`)],
   ['blacklist?', new RegExp(`"entries":\\[\\{"id":"${PEER}"`)],
   ['DELETE', /^$/],
-  ['audit', /"act":"unlist".*"act":"list"/],
+  ['audit', /"action":"DELETE .network.blacklist.*"action":"POST .network.blacklist"/],
   [
     'doctor',
     /cold start: needs a real deploy\n {2}goal .*\n {2}figure .*\n {2}advice [\s\S]*health of .*: ok[\s\S]*cache hits: needs a real deploy[\s\S]*errors, last day: ok[\s\S]*alerts: ok/,

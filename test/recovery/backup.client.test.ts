@@ -65,8 +65,8 @@ it('restore: brings back mail, documents and the blacklist after the edge lost i
   const back = await person('bob')
   await expect.poll(() => back.messages()).toEqual(['before the backup'])
 
-  expect((await runCli(['restore', edge.url, file, '--only', 'BLACKLISTS'])).output).toContain(
-    'Skipped 1 object with data, in BLACKLISTS.',
+  expect((await runCli(['restore', edge.url, file, '--only', 'blacklist'])).output).toContain(
+    'Skipped 1 object with data, in blacklist.',
   )
 
   // The mailbox gets the message again, and the client drops it.

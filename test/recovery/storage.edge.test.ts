@@ -3,13 +3,11 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { shardOf } from '../../protocol/core/names.ts'
-import { CATALOGS } from '../../protocol/recovery/limits.ts'
 import type { Page } from '../../protocol/recovery/pages.ts'
-import { ADMIN, administered, asAdmin } from '../support/edge/admin.ts'
+import { administered, asAdmin } from '../support/edge/admin.ts'
 import { ask } from '../support/edge/request.ts'
 
-const { BLACKLISTS } = env as unknown as { BLACKLISTS: DurableObjectNamespace }
+const { BOOKKEEPERS } = env as unknown as { BOOKKEEPERS: DurableObjectNamespace }
 const VALUE = {
   bytes: Uint8Array.of(1, 2),
   map: new Map([[1n, new Set([undefined, Number.NaN])]]),
@@ -19,8 +17,9 @@ const VALUE = {
 const ALARM_AT_MS = Date.UTC(2100, 0)
 
 const inside = <T>(name: string, use: (storage: DurableObjectStorage) => T) =>
-  runInDurableObject(BLACKLISTS.getByName(name), (_, { storage }) => use(storage))
-const path = (name: string, query = '') => `/v1/backup/storage?binding=BLACKLISTS&name=${name}${query}`
+  runInDurableObject(BOOKKEEPERS.getByName(`${name}#blacklist`), (_, { storage }) => use(storage))
+const path = (name: string, query = '') =>
+  `/v1/backup/storage?binding=BOOKKEEPERS&name=${name}%23blacklist${query}`
 const put = async (name: string, content: unknown, query: string) => {
   const { body } = await asAdmin('PUT', path(name, query), content)
   return body.outcome ?? body.error.message
@@ -71,20 +70,16 @@ it('backup: copies unknown tables, indexes, values and the alarm over several pa
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
-it('catalog: lists an object after its first write, and no object that only read', () =>
+it('backup: pages have another version after a write to a table or a key, and the same after a read', () =>
   administered(async () => {
-    const listed = async (name: string) => {
-      const query = `network=${name.split('/')[0]}&catalog=${shardOf(name, CATALOGS)}`
-      return (await ask(`/v1/backup/objects?${query}`, { headers: ADMIN })).body.objects
-    }
-    await inside('reads/1', ({ kv }) => kv.get('key'))
-    await inside('kv/1', ({ kv }) => kv.put('key', 1))
-    await inside('sql/1', ({ sql }) => void sql.exec('CREATE TABLE any (a)'))
-    for (const name of ['kv/1', 'sql/1'])
-      await expect.poll(() => listed(name)).toEqual([{ binding: 'BLACKLISTS', name }])
-    expect(await listed('reads/1')).toEqual([])
-    await expect.poll(() => inside('kv/1', ({ kv }) => kv.get('_recovery_listed'))).toBe(true)
-    expect(await inside('kv/1', ({ kv }) => [...kv.list()])).toEqual([['key', 1]])
+    const version = async () => (await asAdmin('GET', path('n/changing'))).body.version
+    await inside('n/changing', ({ sql }) => void sql.exec('CREATE TABLE any (a)'))
+    const versions = [await version(), await version()]
+    await inside('n/changing', ({ sql }) => void sql.exec('INSERT INTO any VALUES (1)'))
+    versions.push(await version())
+    await inside('n/changing', ({ kv }) => kv.put('key', 1))
+    versions.push(await version())
+    expect(versions.map((each) => versions.indexOf(each))).toEqual([0, 0, 2, 3])
   }))
 
 it('backup routes: need the admin token, and refuse other bindings and the erasing of real networks', () =>

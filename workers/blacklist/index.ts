@@ -6,16 +6,16 @@ import {
   LISTING_UNTIL_MS_MAX,
 } from '../../protocol/blacklist/limits.ts'
 import { OFFENCES } from '../../protocol/blacklist/offences.ts'
-import type { AdminTerms, Listing as PeerListing } from '../../protocol/blacklist/types.ts'
+import type { AdminTerms } from '../../protocol/blacklist/types.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/names.ts'
-import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId, peerIdText } from '../../protocol/core/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { compatUserPeer } from '../core/access/compat-clients.ts'
+import { addAuditDetails } from '../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { isJson, objectIn, readAtMost } from '../core/request-body.ts'
 import {
-  anyOf,
   count,
   described,
   json,
@@ -25,12 +25,11 @@ import {
   nullable,
   object,
   oneOf,
-  only,
   optional,
   peerId,
   text,
 } from '../core/schema.ts'
-import { admit, blacklistOf, blacklistsOf, offended, refreshList } from './admission.ts'
+import { admit, blacklistOf, offended, refreshList } from './admission.ts'
 
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = oneOf(REASONS)
@@ -49,28 +48,22 @@ export const Listing = object(
   },
   'Listing',
 )
-const act = { atMs: ms, id: peerId, by: only('admin'), note }
-const AuditEntry = anyOf(
-  object({ ...act, act: only('list'), reason, untilMs }),
-  object({ ...act, act: only('unlist') }),
-)
-const entriesOf = <T>(entry: ReturnType<typeof list<T>>, title: string) =>
-  object({ network: networkName, entries: entry }, title)
 
 const admin = { priority: 'critical', access: 'admin' } as const
 const query = { network: networkName }
 
 export const blacklist: EdgeFeature = {
   name: 'blacklist',
-  objects: { BLACKLISTS: 'Blacklist' },
-  admit: (c, peer, isNew) => admit(c as EdgeContext, peer, isNew),
+  admit: (c, peer) => admit(c as EdgeContext, peer),
   offended: (c, peer, why) => offended(c as EdgeContext, peer, why),
   routes: {
     'GET /network/blacklist': {
       ...admin,
       summary: 'Show the blacklist of a network',
       query,
-      answers: { 200: json('The newest first', entriesOf(list(Listing), 'Blacklist')) },
+      answers: {
+        200: json('The newest first', object({ network: networkName, entries: list(Listing) }, 'Blacklist')),
+      },
       handler: showBlacklist,
     },
     'POST /network/blacklist': {
@@ -102,31 +95,15 @@ export const blacklist: EdgeFeature = {
       errors: { 404: ['no-such-listing'] },
       handler: unlistPeer,
     },
-    'GET /network/audit': {
-      ...admin,
-      summary: 'Show what administrators did',
-      query,
-      answers: { 200: json('The newest first', entriesOf(list(AuditEntry), 'Audit')) },
-      handler: showAudit,
-    },
   },
 }
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
-export async function listingsOf(c: EdgeContext): Promise<readonly PeerListing[]> {
-  const lists = await Promise.all(blacklistsOf(c).map((each) => each.listings()))
-  return lists.flat()
-}
-
 async function showBlacklist(c: EdgeContext): Promise<Response> {
-  const entries = (await listingsOf(c)).toSorted((a, b) => b.sinceMs - a.sinceMs)
-  return c.json({ network: c.get('network'), entries }, 200, NO_STORE)
-}
-
-async function showAudit(c: EdgeContext): Promise<Response> {
-  const logs = await Promise.all(blacklistsOf(c).map((each) => each.audit()))
-  const entries = logs.flat().toSorted((a, b) => b.atMs - a.atMs)
+  const entries = (await blacklistOf(c, c.get('network')).listings()).toSorted(
+    (a, b) => b.sinceMs - a.sinceMs,
+  )
   return c.json({ network: c.get('network'), entries }, 200, NO_STORE)
 }
 
@@ -145,18 +122,19 @@ async function listPeer(c: EdgeContext): Promise<Response> {
       `the body must be { "network"?, "id" or "compatUser", "reason", "untilMs"?, "note"? }: a PeerId or a userId; one of ${REASONS.join(', ')}; a time in the future in ms; and up to ${LISTING_NOTE_LENGTH_MAX} characters`,
     )
   const { network, peer, terms } = wanted
-  const listing = await blacklistOf(c, network, peer).list(peer, terms)
+  addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
+  const listing = await blacklistOf(c, network).list(peer, terms)
   if (listing === undefined)
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove a peer that was listed by hand')
-  await refreshList(c, network, peer)
+  await refreshList(c, network)
   return c.json(listing, 201, NO_STORE)
 }
 
 async function unlistPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const peer = parsePeerId(c.req.param('id') ?? '')
-  const wasListed = await blacklistOf(c, network, peer).unlist(peer)
-  await refreshList(c, network, peer)
+  const wasListed = await blacklistOf(c, network).unlist(peer)
+  await refreshList(c, network)
   return wasListed
     ? c.body(null, 204, NO_STORE)
     : refuse(c, 404, 'no-such-listing', 'this peer is not listed')

@@ -5,6 +5,7 @@ import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'
 import { refuse } from './refusal.ts'
 
@@ -25,8 +26,10 @@ export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | unde
       'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>',
       BEARER,
     )
-  if (await isAdminToken(c, shown)) return undefined
-  return refuse(c, 403, 'admin-wrong', 'this is not the ADMIN_TOKEN of this edge')
+  if (!(await isAdminToken(c, shown)))
+    return refuse(c, 403, 'admin-wrong', 'this is not the ADMIN_TOKEN of this edge')
+  await recordAdminRequest(c)
+  return undefined
 }
 
 export async function isAdminToken(c: EdgeContext, shown: string): Promise<boolean> {

@@ -10,6 +10,7 @@ import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
 import { checkAccess } from './access/route-access.ts'
+import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
 import { measure, shedLoad } from './metrics/middleware.ts'
@@ -79,7 +80,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     )
   }
 
-  app.use(nameRequest, enter, responseHeaders, check)
+  app.use(nameRequest, enter, responseHeaders, check, completeAudit)
   for (const feature of features)
     for (const [at, route] of Object.entries<Route>(feature.routes ?? {})) {
       const [method = '', path = ''] = at.split(' ')

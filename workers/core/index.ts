@@ -1,5 +1,6 @@
 // The core of the edge as a feature: rooms, passes, and what clients and operators ask the edge itself.
 
+import { auditRoute } from './audit.ts'
 import type { EdgeFeature } from './feature.ts'
 import { openApiDocument } from './openapi.ts'
 import { bootstrapRoute } from './routes/bootstrap.ts'
@@ -35,6 +36,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
         },
       },
       'GET /v1/bootstrap': bootstrapRoute(others),
+      'GET /network/audit': auditRoute,
       ...metricsRoutes,
       ...passRoutes,
       ...roomRoutes,

@@ -6,7 +6,7 @@ import { WATCH_EVERY_MS, WATCH_FOR_MS, WATCH_PEERS_MAX } from '../../protocol/ne
 import { regionName } from '../../protocol/network/room-summary.ts'
 import { mergeTopologies } from '../../protocol/network/topology.ts'
 import { addCounts } from '../../protocol/network/traffic-counts.ts'
-import { listingsOf } from '../blacklist/index.ts'
+import { blacklistOf } from '../blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
@@ -123,7 +123,7 @@ async function look({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
     WATCH_PEERS_MAX,
   )
   const names = maySee ? peerIdsOf(topology) : []
-  const listings = maySee ? await listingsOf(c) : []
+  const listings = maySee ? await blacklistOf(c, c.get('network')).listings() : []
   return {
     health: healthBody(
       c,

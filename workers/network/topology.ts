@@ -152,7 +152,7 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(id)
   const [{ answers, missing }, listed] = await Promise.all([
     askRegistries(c, network, (registry) => registry.peer(peer)),
-    soon(() => blacklistOf(c, network, peer).listing(peer)),
+    soon(() => blacklistOf(c, network).listing(peer)),
   ])
   const places = answers.flat()
   if (places.length === 0 && listed?.value === undefined)

@@ -1,18 +1,17 @@
 // Routes of the directory of hops. Every peer reads the whole list, so a request reveals no contact.
 
-import { type PeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import {
   censusOf,
-  type Hop,
   type HopApplication,
-  type HopList,
+  type HopDirectoryService,
   LAYERS,
-  type Layer,
 } from '../../protocol/private/directory.ts'
 import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
-import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressOf } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
 import { objectIn, readAtMost } from '../core/request-body.ts'
@@ -31,14 +30,6 @@ import {
   text,
 } from '../core/schema.ts'
 
-interface Bindings extends Env {
-  readonly HOP_DIRECTORIES: Namespace<{
-    list(sinceMs: number): Promise<HopList>
-    renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Promise<Layer | undefined>
-    stored(hop: PeerId, id: string): Promise<void>
-  }>
-}
-
 /** A hop has a key for this period, and perhaps one for the next. */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
@@ -53,7 +44,7 @@ const ListedHop = object(
 const stored = described('Ids of envelopes that hops have put into mailboxes', list(base64url))
 
 export function directoryOf(c: EdgeContext) {
-  return (c.env as Bindings).HOP_DIRECTORIES.getByName(c.get('network'))
+  return bookkeeper<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
 }
 
 export const directoryRoutes: Routes = {

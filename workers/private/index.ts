@@ -7,7 +7,6 @@ import { privateMailRoutes } from './mailbox-routes.ts'
 
 export const privateRoutes: EdgeFeature = {
   name: 'private',
-  objects: { HOP_DIRECTORIES: 'HopDirectory' },
   settings: PRIVATE_SETTINGS,
   routes: { ...directoryRoutes, ...privateMailRoutes },
 }

@@ -1,35 +1,24 @@
 // Routes for backups: the list of objects that store something, and the pages of each. All need the admin token.
 
+import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
 import {
-  CATALOGS,
+  BACKED_UP,
   DRILL_NETWORK,
-  NOT_BACKED_UP,
   OBJECT_NAME_LENGTH_MAX,
   PAGE_BYTES_MAX,
   TIME_TRAVEL_MS,
 } from '../../protocol/recovery/limits.ts'
-import { OUTCOMES, type RecoveryQuestion, type StoredObject } from '../../protocol/recovery/pages.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace, Route } from '../core/feature.ts'
+import {
+  type CatalogService,
+  OUTCOMES,
+  type RecoveryQuestion,
+  type StoredObject,
+  storeOf,
+} from '../../protocol/recovery/pages.ts'
+import type { EdgeContext, EdgeFeature, Namespace, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
-import {
-  count,
-  described,
-  integer,
-  json,
-  list,
-  networkName,
-  object,
-  oneOf,
-  only,
-  text,
-} from '../core/schema.ts'
-
-interface Bindings extends Env {
-  readonly BACKUP_CATALOGS: Namespace<{
-    list(network: string | undefined, after: StoredObject | undefined): Promise<StoredObject[]>
-  }>
-}
+import { count, described, json, list, networkName, object, oneOf, only, text } from '../core/schema.ts'
 
 type Ask = (question: RecoveryQuestion) => Promise<string | undefined>
 type Objects = Namespace<{ askFeature(feature: 'recovery', question: RecoveryQuestion): ReturnType<Ask> }>
@@ -41,15 +30,13 @@ const done = { 200: json('What happened to the object', object({ outcome: oneOf(
 
 export const recovery: EdgeFeature = {
   name: 'recovery',
-  objects: { BACKUP_CATALOGS: 'BackupCatalog' },
   routes: {
     'GET /v1/backup/objects': {
       ...admin,
       summary: 'List objects that store something, or did in the last 30 days',
       description:
-        'Ask each catalog again with the last object of its answer, until an answer is empty. Without `network`, the list has all networks.',
+        'Ask again with the last object of the answer, until an answer is empty. Without `network`, the list has all networks.',
       query: {
-        catalog: integer({ minimum: 0, maximum: CATALOGS - 1, default: 0 }),
         network: networkName,
         ...ofObject,
       },
@@ -94,7 +81,7 @@ function objectRoute(
 ): Route {
   const handler = async (c: EdgeContext) => {
     const { binding = '', name = '' } = c.req.query()
-    if (!isBackedUp(c, binding) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX)
+    if (!isBackedUp(c, { binding, name }) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX)
       return refuse(
         c,
         400,
@@ -112,20 +99,20 @@ function objectRoute(
   return { ...admin, ...route, query: { ...ofObject, ...route.query }, handler }
 }
 
-const isBackedUp = (c: EdgeContext, binding: string) =>
-  !NOT_BACKED_UP.includes(binding) &&
-  c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, binding))
+/** The catalog may still list objects of a class that a later deploy has deleted. */
+const isBackedUp = (c: EdgeContext, object: StoredObject) =>
+  BACKED_UP.includes(storeOf(object)) &&
+  c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
 const isInvalid = (error: unknown): error is Error =>
   error instanceof RangeError || error instanceof TypeError || error instanceof SyntaxError
 
 async function listObjects(c: EdgeContext): Promise<Response> {
-  const { catalog = '0', network, binding, name } = c.req.query()
-  const stub = (c.env as Bindings).BACKUP_CATALOGS.getByName(`${Number(catalog)}`)
+  const { network, binding, name } = c.req.query()
+  const catalog = bookkeeper<CatalogService>(c.env, 'catalog')
   for (let after = binding === undefined || name === undefined ? undefined : { binding, name }; ; ) {
-    const listed = await stub.list(network, after)
-    // A catalog may know classes that a later deploy has deleted.
-    const objects = listed.filter((each) => isBackedUp(c, each.binding))
+    const listed = await catalog.list(network, after)
+    const objects = listed.filter((each) => isBackedUp(c, each))
     after = listed.at(-1)
     if (objects.length > 0 || after === undefined) return c.json({ objects }, 200, NO_STORE)
   }

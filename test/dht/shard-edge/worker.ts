@@ -8,7 +8,7 @@ import { keyOf, peerOf, signedOf, valueRecord } from '../sample-records.ts'
 import type { Order, Orders, Outcome } from './commands.ts'
 
 export {
-  Blacklist,
+  Bookkeeper,
   DhtShard,
   NetworkRegistry,
   RelayMailbox,

@@ -43,7 +43,6 @@ export const passRoutes: Routes = {
       410: ['expired'],
       415: ['unsupported-media-type'],
       429: ['edge-busy'],
-      503: ['busy'],
     },
     handler: givePass,
   },
@@ -56,7 +55,7 @@ async function givePass(c: EdgeContext): Promise<Response> {
   if (body === undefined) return refuse(c, 400, 'malformed', ERRORS.malformed[1])
   const given = await issuePass(c, body)
   if (typeof given === 'string') return refuse(c, ERRORS[given][0], given, ERRORS[given][1])
-  const refusal = (await admitNewcomer(c)) ?? (await admitPeer(c, given.subject, true))
+  const refusal = (await admitNewcomer(c)) ?? (await admitPeer(c, given.subject))
   if (refusal !== undefined) return refuse(c, ...refusal)
   counters.passes.add('')
   const answer: TypeOf<typeof Pass> = { pass: given.pass, expiresAt: given.expiresAtMs }

@@ -1,0 +1,12 @@
+// The table of the audit log. Its key is the time, so that no query needs an index.
+
+import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
+import type { AuditDetails } from '../../../protocol/core/audit.ts'
+
+export const entries = sqliteTable('entries', {
+  atMs: integer().primaryKey(),
+  action: text().notNull(),
+  details: text({ mode: 'json' }).$type<AuditDetails>().notNull(),
+  address: text(),
+  status: integer(),
+})

@@ -1,0 +1,33 @@
+// How one Durable Object calls another. Cloudflare's rules are that a stub stays broken after a failure, and that a call must not be
+// repeated if its error has `overloaded` set (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
+
+/** Repeats a failed call once, because its object may just have restarted. `call` must take a new stub, and be safe to run twice. */
+export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> {
+  return call().catch((error) => {
+    if (error?.overloaded === true) throw error
+    return call()
+  })
+}
+
+/** Keeps one stub for each object, because calls stay in order only on the same stub. A stub is replaced after a failure. */
+export class OrderedCalls<Key, Stub> {
+  readonly #stubs = new Map<Key, Stub>()
+  readonly #stubOf: (key: Key) => Stub
+
+  constructor(stubOf: (key: Key) => Stub) {
+    this.#stubOf = stubOf
+  }
+
+  call<Result>(key: Key, use: (stub: Stub) => Promise<Result> | Result): Promise<Result> {
+    return retryOnce(async () => {
+      const stub = this.#stubs.get(key) ?? this.#stubOf(key)
+      this.#stubs.set(key, stub)
+      try {
+        return await use(stub)
+      } catch (error) {
+        if (this.#stubs.get(key) === stub) this.#stubs.delete(key)
+        throw error
+      }
+    })
+  }
+}

@@ -1,0 +1,24 @@
+// Tells a feature, such as backups, that an object has begun to store data or has deleted all of it. `Tables.write()` does this by
+// itself. An object that keeps lasting data in key-value storage calls `markStored`.
+
+export interface StorageListener {
+  stored(): void
+  deleted(): void
+}
+
+const listeners = new WeakMap<DurableObjectStorage, StorageListener>()
+
+export function listenToStorage(storage: DurableObjectStorage, listener: StorageListener): void {
+  listeners.set(storage, listener)
+}
+
+/** Call it before or after any write. Only the first call costs something. */
+export function markStored(storage: DurableObjectStorage): void {
+  listeners.get(storage)?.stored()
+}
+
+/** Use it in place of `storage.deleteAll()`. */
+export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
+  listeners.get(storage)?.deleted()
+  return storage.deleteAll()
+}

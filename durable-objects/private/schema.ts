@@ -1,0 +1,19 @@
+// The tables of a network's directory of hops.
+
+import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
+import type { ListedHop } from '../../protocol/private/directory.ts'
+
+export const hops = sqliteTable('hops', {
+  id: text().primaryKey(),
+  renewedAtMs: integer().notNull(),
+  hop: text({ mode: 'json' }).$type<ListedHop>().notNull(),
+  /** Envelopes that the hop has put into mailboxes lately. */
+  stored: text({ mode: 'json' }).$type<readonly { readonly id: string; readonly atMs: number }[]>().notNull(),
+})
+
+/** One row, with the list that all readers of the current round get. */
+export const rounds = sqliteTable('rounds', {
+  one: integer().primaryKey(),
+  atMs: integer().notNull(),
+  hops: text({ mode: 'json' }).$type<readonly ListedHop[]>().notNull(),
+})

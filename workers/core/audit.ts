@@ -1,0 +1,96 @@
+// Records each use of the admin token in the audit log, and serves that log.
+//
+// `refuseUnlessAdmin` records a request before it lets it through, so no route can be forgotten. An admin route fails if its entry
+// cannot be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work
+// during an outage. An entry has only the parameters that its route declares. It never has headers or bodies, which hold tokens and
+// users' data.
+
+import type { Next } from 'hono'
+import { routePath } from 'hono/route'
+import {
+  AUDIT_PAGE_MAX,
+  AUDIT_READS_EVERY_MS,
+  AUDIT_VALUE_LENGTH_MAX,
+  type AuditDetails,
+  type AuditService,
+} from '../../protocol/core/audit.ts'
+import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
+import type { EdgeContext, Route } from './feature.ts'
+import { addressOf } from './middleware/client-address.ts'
+import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
+
+/** Changes whose handler is still running. */
+const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
+/** The times of the entries that cover reads, by action and address. It saves this isolate a call for each repeated read. */
+const recordedReads = new Map<string, number>()
+const RECORDED_READS_MAX = 256
+
+const auditLog = (c: EdgeContext) => bookkeeper<AuditService>(c.env, 'audit')
+
+export async function recordAdminRequest(c: EdgeContext): Promise<void> {
+  const { access, query = {} } = c.get('route') ?? {}
+  const declared = Object.entries(c.req.query()).filter(
+    ([name]) => Object.hasOwn(query, name) && name !== 'ticket',
+  )
+  const details = detailsOf(c, { ...c.req.param(), ...Object.fromEntries(declared) })
+  const entry = { action: `${c.req.method} ${routePath(c)}`, details, address: addressOf(c.req.raw) ?? null }
+  if (c.req.method !== 'GET' && c.req.method !== 'HEAD')
+    return void changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
+  const key = `${entry.action} ${entry.address}`
+  if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) return
+  if (recordedReads.size >= RECORDED_READS_MAX) recordedReads.clear()
+  const recorded = auditLog(c)
+    .record(entry, true)
+    .then((atMs) => void recordedReads.set(key, atMs))
+  if (access === 'admin') await recorded
+  else c.executionCtx.waitUntil(recorded)
+}
+
+/** Adds values from the request's body to its entry. */
+export function addAuditDetails(c: EdgeContext, values: object): void {
+  const change = changes.get(c)
+  if (change !== undefined) change.details = { ...change.details, ...detailsOf(c, values) }
+}
+
+/** A middleware that adds the outcome to the entry of a change. If that fails, the entry stays without a status. */
+export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
+  await next()
+  const change = changes.get(c)
+  if (change !== undefined)
+    await auditLog(c)
+      .complete(change.atMs, c.res.status, change.details)
+      .catch(() => {})
+}
+
+/** Removes the admin token, in case somebody pasted it into the wrong field. */
+function detailsOf(c: EdgeContext, values: object): AuditDetails {
+  const token = c.get('settings').ADMIN_TOKEN as string
+  const cleaned = (value: unknown) =>
+    String(value).replaceAll(token, '[token]').slice(0, AUDIT_VALUE_LENGTH_MAX)
+  return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, cleaned(value)]))
+}
+
+const AuditEntry = object({
+  atMs: ms,
+  action: described('The method and route', text()),
+  details: { type: 'object', additionalProperties: text() },
+  address: nullable(text()),
+  status: nullable(described('The HTTP status of a change. Null for a read', count)),
+})
+
+export const auditRoute: Route = {
+  summary: 'Show how the admin token was used',
+  access: 'admin',
+  priority: 'critical',
+  query: { before: described('`atMs` of the last entry of the previous page', count) },
+  answers: {
+    200: json(
+      `Up to ${AUDIT_PAGE_MAX} entries, the newest first`,
+      object({ entries: list(AuditEntry) }, 'Audit'),
+    ),
+  },
+  async handler(c) {
+    const entries = await auditLog(c).entries(Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER))
+    return c.json({ entries }, 200, { 'Cache-Control': 'no-store' })
+  },
+}
