@@ -1,48 +1,42 @@
 // Sends messages to a mailbox of either server, through one interface. Everything that a sender computes (envelope,
-// hash, MAC, socket mask) is prepared first, so that only the server is measured. Our mailbox is used as by real
+// hash, MAC) is prepared first, so that only the server is measured. Our mailbox is used as by real
 // clients. The bare one gets the same envelopes, without a proof.
 
 import { createHash, createHmac } from 'node:crypto'
 import { concat } from '../protocol/core/crypto/suite.ts'
 import { toBase64url } from '../protocol/core/wire/base64url.ts'
-import { framesOf, messagesOf } from '../protocol/core/wire/batch.ts'
+import { framesOf } from '../protocol/core/wire/batch.ts'
 import { Writer } from '../protocol/core/wire/bytes.ts'
-import { SUBPROTOCOL, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
+import { WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { ACCESS } from '../protocol/mail/crypto/labels.ts'
 import { dayOf } from '../protocol/mail/crypto/put-proof.ts'
 import { MAIL_FRAME } from '../protocol/mail/frame-types.ts'
-import { encodeMail, encodePutRequest, type PutRequest, tryDecodeMail } from '../protocol/mail/frames.ts'
+import { encodeMail, encodePutRequest, type PutRequest } from '../protocol/mail/frames.ts'
 import { MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from '../protocol/mail/mailbox/limits.ts'
 import { mailSubprotocols } from '../protocol/mail/mailbox/upgrade-headers.ts'
 import { type MailOwner, newEnvelope, newOwner } from '../test/mail/participants.ts'
 import { passFor } from '../test/support/passes.ts'
 import { Http } from './http.ts'
 import type { Server } from './server.ts'
-import { openSocket, type Socket } from './socket.ts'
+import { openSocket } from './socket.ts'
 
 const ENVELOPE_BYTES = 4_096
 /** Messages acknowledged together. */
 const BATCH = 32
 const TTL_S = 86_400
 
-/** Sends one message or one batch. Resolves when the server has stored all of it. */
+/** Sends one message. Resolves when the server has stored it. */
 export type Put = () => Promise<void>
 
-/** How messages are sent: by HTTP requests, one in each socket message, or `MESSAGE_LETTERS` in each socket message. */
-export type Way = 'http' | 'socket' | 'batched'
-export const MESSAGE_LETTERS = 8
-
 export interface LoadedMailbox {
-  /** Prepares messages, and returns functions that send them. The sockets take turns. */
-  puts(count: number, way: Way): Put[]
+  /** Prepares messages, and returns functions that send them over HTTP. */
+  puts(count: number): Put[]
   /** Reads and acknowledges this many messages as the owner, one batch at a time. */
-  drain(count: number, way: Way): Promise<void>
+  drain(count: number): Promise<void>
 }
 
-export async function openMailbox(server: Server, sockets: number): Promise<LoadedMailbox> {
-  const mailbox = server.side === 'ours' ? await OurMailbox.open(server) : new BareMailbox(server)
-  await mailbox.connect(sockets)
-  return mailbox
+export async function openMailbox(server: Server): Promise<LoadedMailbox> {
+  return server.side === 'ours' ? await OurMailbox.open(server) : new BareMailbox(server)
 }
 
 const noise = newEnvelope(ENVELOPE_BYTES)
@@ -54,55 +48,11 @@ export function envelope(): Uint8Array {
   return bytes
 }
 
-/** A sender's socket. It matches answers to messages by their tokens. */
-class Line {
-  readonly #socket: Socket
-  readonly #waiting = new Map<
-    number,
-    { readonly resolve: () => void; readonly reject: (why: Error) => void }
-  >()
-  #tokens = 0
-
-  constructor(
-    socket: Socket,
-    answers: (message: Uint8Array) => Iterable<readonly [number, string | undefined]>,
-  ) {
-    this.#socket = socket
-    socket.onMessage = (message) => {
-      for (const [token, refused] of answers(message)) {
-        const { resolve, reject } = this.#waiting.get(token)!
-        this.#waiting.delete(token)
-        if (refused === undefined) resolve()
-        else reject(new Error(`a put was answered: ${refused}`))
-      }
-    }
-    socket.start()
-  }
-
-  /** Prepares frames that are sent in one socket message. */
-  put(frames: readonly ((token: number) => Uint8Array)[]): Put {
-    const tokens = frames.map(() => this.#tokens++)
-    const [message, ...more] = messagesOf(frames.map((frame, i) => frame(tokens[i]!)))
-    if (message === undefined || more.length > 0) throw new RangeError('no message, or more than one')
-    const prepared = this.#socket.prepared(message)
-    return async () => {
-      const answers = tokens.map((token) => this.#answer(token))
-      this.#socket.sendPrepared(prepared)
-      await Promise.all(answers)
-    }
-  }
-
-  #answer(token: number): Promise<void> {
-    return new Promise((resolve, reject) => this.#waiting.set(token, { resolve, reject }))
-  }
-}
-
 class OurMailbox implements LoadedMailbox {
   readonly #server: Server
   readonly #owner: MailOwner
   readonly #pass: string
   readonly #http: Http
-  readonly #lines: Line[] = []
 
   private constructor(server: Server, owner: MailOwner, pass: string) {
     this.#server = server
@@ -119,30 +69,11 @@ class OurMailbox implements LoadedMailbox {
     return mailbox
   }
 
-  async connect(sockets: number): Promise<void> {
-    const headers = { 'Sec-WebSocket-Protocol': SUBPROTOCOL }
-    for (let i = 0; i < sockets; i++)
-      this.#lines.push(new Line(await openSocket(this.#server.port, this.#path, headers), ourAnswers))
-  }
-
-  puts(count: number, way: Way): Put[] {
-    const mailbox = this.#owner.id
-    const letters = way === 'batched' ? MESSAGE_LETTERS : 1
-    return Array.from({ length: Math.ceil(count / letters) }, (_, i) => {
-      const requests = Array.from({ length: letters }, () => this.#request(envelope()))
-      if (way === 'http') {
-        const body = encodePutRequest(requests[0]!)
-        return async () => void (await this.#ask('POST', '/messages', body))
-      }
-      const line = this.#lines[i % this.#lines.length]!
-      return line.put(
-        requests.map((request) => (token) => encodeMail({ kind: 'put', token, mailbox, ...request })),
-      )
+  puts(count: number): Put[] {
+    return Array.from({ length: count }, () => {
+      const body = encodePutRequest(this.#request(envelope()))
+      return async () => void (await this.#ask('POST', '/messages', body))
     })
-  }
-
-  drain(count: number, way: Way): Promise<void> {
-    return way === 'http' ? this.#drainByRequests(count) : this.#drainBySocket(count)
   }
 
   /**
@@ -158,7 +89,7 @@ class OurMailbox implements LoadedMailbox {
     return { priority: 'critical', ttlS: TTL_S, proof: { kind: 'access', day, mac }, envelope: letter }
   }
 
-  async #drainBySocket(count: number): Promise<void> {
+  async drain(count: number): Promise<void> {
     const window = { envelopes: MAILBOX_WINDOW_ENVELOPES_MAX, bytes: MAILBOX_WINDOW_BYTES_MAX }
     const hello = { kind: 'hello', version: WIRE_VERSION, ...window, cursor: new Uint8Array() } as const
     const offered = mailSubprotocols(hello, this.#pass).join(', ')
@@ -184,16 +115,6 @@ class OurMailbox implements LoadedMailbox {
     socket.destroy()
   }
 
-  async #drainByRequests(count: number): Promise<void> {
-    for (let taken = 0; taken < count; ) {
-      const { body } = await this.#ask('GET', `/messages?limit=${BATCH}`)
-      const { messages } = JSON.parse(body.toString()) as { messages: { readonly id: string }[] }
-      if (messages.length === 0) throw new Error(`only ${taken} letters of ${count}`)
-      await this.#ask('DELETE', `/messages/${messages.map(({ id }) => id).join(',')}`)
-      taken += messages.length
-    }
-  }
-
   get #path(): string {
     return `/v1/mailboxes/${this.#owner.text}`
   }
@@ -205,40 +126,20 @@ class OurMailbox implements LoadedMailbox {
   }
 }
 
-function* ourAnswers(message: Uint8Array): Generator<readonly [number, string | undefined]> {
-  for (const bytes of framesOf(message)) {
-    const frame = tryDecodeMail(bytes)
-    if (frame?.kind === 'stored') yield [frame.token, frame.known ? 'known already' : undefined]
-    else if (frame?.kind === 'refused') yield [frame.token, frame.reason]
-    else throw new Error(`the mailbox said ${frame?.kind ?? bytes[0]}`)
-  }
-}
-
 let bareMailboxes = 0
 
 class BareMailbox implements LoadedMailbox {
-  readonly #server: Server
   readonly #path = `/v1/mailboxes/${bareMailboxes++}`
   readonly #http: Http
-  readonly #lines: Line[] = []
 
   constructor(server: Server) {
-    this.#server = server
     this.#http = new Http(server.port)
   }
 
-  async connect(sockets: number): Promise<void> {
-    for (let i = 0; i < sockets; i++)
-      this.#lines.push(new Line(await openSocket(this.#server.port, this.#path, {}), bareAnswers))
-  }
-
-  /** Ignores batches, because the bare mailbox has none. */
-  puts(count: number, way: Way): Put[] {
-    return Array.from({ length: count }, (_, i) => {
+  puts(count: number): Put[] {
+    return Array.from({ length: count }, () => {
       const letter = envelope()
-      if (way === 'http') return async () => void (await this.#http.ask('POST', this.#path, {}, letter))
-      const line = this.#lines[i % this.#lines.length]!
-      return line.put([(token) => concat([new Writer(4).u32(token).done(), letter])])
+      return async () => void (await this.#http.ask('POST', this.#path, {}, letter))
     })
   }
 
@@ -251,8 +152,4 @@ class BareMailbox implements LoadedMailbox {
       await this.#http.ask('DELETE', this.#path, { 'up-to': String(headers.last) })
     }
   }
-}
-
-function* bareAnswers(message: Uint8Array): Generator<readonly [number, undefined]> {
-  yield [new DataView(message.buffer, message.byteOffset).getUint32(0), undefined]
 }

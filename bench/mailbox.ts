@@ -2,14 +2,7 @@
 // and one insert for a message of the same size.
 
 import { abreast, type Benchmark, inTurns, type Row, row, SIDES, type Side, sleep } from './benchmark.ts'
-import {
-  envelope,
-  type LoadedMailbox,
-  MESSAGE_LETTERS,
-  openMailbox,
-  type Put,
-  type Way,
-} from './mail-load.ts'
+import { envelope, type LoadedMailbox, openMailbox, type Put } from './mail-load.ts'
 import { cpuSeconds } from './process-cost.ts'
 import { hasRedis, Redis } from './redis.ts'
 import { type Server, serve, withServers } from './server.ts'
@@ -20,27 +13,14 @@ const LETTERS_PER_SECOND_OF_ROUND = 1_000
 /** The platform still works after the last answer. That is part of the cost. */
 const SETTLE_MS = 200
 
-/** A load and its goal. `senders`: sockets to each of the mailboxes. */
 interface Load {
   readonly name: string
   readonly mailboxes: number
-  readonly senders: number
-  readonly way: Way
-  /** How the bare object gets messages. Usually by requests. With `socket`, the row shows how much a socket alone saves. */
-  readonly bareWay: 'http' | 'socket'
-  readonly goal: number | null
 }
 
-const one: Load = { name: 'one', mailboxes: 1, senders: 1, way: 'socket', bareWay: 'http', goal: 0.13 }
-const spread: Load = { ...one, name: 'spread', mailboxes: SPREAD, goal: 0.45 }
 const LOADS: readonly Load[] = [
-  one,
-  { ...one, name: 'one/to-socket', bareWay: 'socket', goal: null },
-  { ...one, name: 'one/batched-8', way: 'batched', goal: null },
-  { ...one, name: 'one/32-senders', senders: IN_FLIGHT, goal: null },
-  { ...one, name: 'one/http', senders: 0, way: 'http', goal: null },
-  spread,
-  { ...spread, name: 'spread/to-socket', bareWay: 'socket', goal: null },
+  { name: 'one', mailboxes: 1 },
+  { name: 'spread', mailboxes: SPREAD },
 ]
 
 interface Figures {
@@ -65,25 +45,18 @@ function interleaved(lists: readonly (readonly Put[])[]): Put[] {
   return first.flatMap((_, i) => lists.map((list) => list[i]!))
 }
 
-async function round(
-  server: Server,
-  mailboxes: readonly LoadedMailbox[],
-  letters: number,
-  way: Way,
-): Promise<Figures> {
-  // Each mailbox gets whole batches.
-  const each = Math.ceil(letters / mailboxes.length / MESSAGE_LETTERS) * MESSAGE_LETTERS
+async function round(server: Server, mailboxes: readonly LoadedMailbox[], letters: number): Promise<Figures> {
+  const each = Math.ceil(letters / mailboxes.length)
   const all = each * mailboxes.length
-  const puts = interleaved(mailboxes.map((mailbox) => mailbox.puts(each, way)))
-  const abreastMost = way === 'batched' ? IN_FLIGHT / MESSAGE_LETTERS : IN_FLIGHT
-  const put = await perMillion(server, all, () => abreast(puts, abreastMost, (each) => each()))
+  const puts = interleaved(mailboxes.map((mailbox) => mailbox.puts(each)))
+  const put = await perMillion(server, all, () => abreast(puts, IN_FLIGHT, (each) => each()))
   const take = await perMillion(server, all, async () => {
-    for (const mailbox of mailboxes) await mailbox.drain(each, way)
+    for (const mailbox of mailboxes) await mailbox.drain(each)
   })
   return { put, take }
 }
 
-function rowsOf({ name, goal }: Load, { ours, bare }: Readonly<Record<Side, Figures[]>>): Row[] {
+function rowsOf({ name }: Load, { ours, bare }: Readonly<Record<Side, Figures[]>>): Row[] {
   const of = (pick: (figures: Figures) => number) => ({ ours: ours.map(pick), bare: bare.map(pick) })
   const unit = 'CPU-s/1M letters'
   return [
@@ -91,7 +64,6 @@ function rowsOf({ name, goal }: Load, { ours, bare }: Readonly<Record<Side, Figu
       `mailbox/put/${name}`,
       unit,
       of(({ put }) => put),
-      goal,
     ),
     row(
       `mailbox/take/${name}`,
@@ -103,15 +75,14 @@ function rowsOf({ name, goal }: Load, { ours, bare }: Readonly<Record<Side, Figu
 
 function mailbox(load: Load): Benchmark {
   const open = (server: Server) =>
-    Promise.all(Array.from({ length: load.mailboxes }, () => openMailbox(server, load.senders)))
+    Promise.all(Array.from({ length: load.mailboxes }, () => openMailbox(server)))
   return {
     name: `mailbox/${load.name}`,
     run: ({ rounds, roundMs }) =>
       withServers(async (servers) => {
         const letters = Math.ceil((LETTERS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
         const opened = { ours: await open(servers.ours), bare: await open(servers.bare) }
-        const ways = { ours: load.way, bare: load.bareWay }
-        const measure = (side: Side) => round(servers[side], opened[side], letters, ways[side])
+        const measure = (side: Side) => round(servers[side], opened[side], letters)
         // The first run compiles the code, and does not count.
         for (const side of SIDES) await measure(side)
         return rowsOf(load, await inTurns(rounds, measure))
@@ -131,9 +102,9 @@ const besideRedis: Benchmark = {
     const redis = await Redis.start(IN_FLIGHT)
     try {
       const letters = Math.ceil((LETTERS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
-      const ours = [await openMailbox(server, one.senders)]
+      const ours = [await openMailbox(server)]
       const measure = async (side: Side): Promise<number> => {
-        if (side === 'ours') return (await round(server, ours, letters, one.way)).put
+        if (side === 'ours') return (await round(server, ours, letters)).put
         const puts = redis.puts(Array.from({ length: letters }, envelope))
         const cost = await perMillion(redis, letters, () => abreast(puts, IN_FLIGHT, (put) => put()))
         await redis.empty()

@@ -1,5 +1,5 @@
 // The bare counterpart of a mailbox: a Durable Object that stores each message in a row, and returns the messages in
-// order. An HTTP request or a socket message is one insert. There are no owners, proofs, priorities, limits or
+// order. An HTTP request is one insert. There are no owners, proofs, priorities, limits or
 // expiry.
 
 import { DurableObject } from 'cloudflare:workers'
@@ -20,14 +20,8 @@ export class BareMailbox extends DurableObject {
       case 'DELETE':
         return this.take(Number(request.headers.get('up-to')))
       default:
-        return request.headers.has('Upgrade') ? this.enter() : this.read(Number(request.headers.get('limit')))
+        return this.read(Number(request.headers.get('limit')))
     }
-  }
-
-  enter(): Response {
-    const { 0: client, 1: server } = new WebSocketPair()
-    this.ctx.acceptWebSocket(server)
-    return new Response(null, { status: 101, webSocket: client })
   }
 
   insert(envelope: ArrayBuffer): void {
@@ -45,15 +39,5 @@ export class BareMailbox extends DurableObject {
   take(upTo: number): Response {
     this.ctx.storage.sql.exec('DELETE FROM letters WHERE seq <= ?', upTo)
     return new Response(null, { status: 204 })
-  }
-
-  /** A message is a token and an envelope. The answer is the token. The platform sends it once the envelope is on disk. */
-  override webSocketMessage(socket: WebSocket, message: ArrayBuffer): void {
-    this.insert(message.slice(4))
-    socket.send(message.slice(0, 4))
-  }
-
-  override webSocketClose(socket: WebSocket): void {
-    socket.close(1000, '')
   }
 }

@@ -4,8 +4,11 @@ import { MAILBOX_ABANDONED_MS, MAILBOX_VISIT_PRECISION_MS } from '../../protocol
 import { mailboxObjectName, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
 import type { Alarm } from '../core/alarm.ts'
 import { storedDevices } from './device-store.ts'
-import type { MailboxNamespace } from './put-forwarder.ts'
 import type { RegistryNotifier } from './registry-notifier.ts'
+
+export interface MailboxNamespace {
+  getByName(name: string): { opened(): Promise<boolean> }
+}
 
 const KEY = 'abandonedAtMs'
 

@@ -5,7 +5,6 @@ import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
-import type { MailboxConnections } from './connections.ts'
 import { storePublication } from './publication.ts'
 
 const KEY = 'draws'
@@ -13,13 +12,13 @@ const KEY = 'draws'
 export class PrekeyDraws {
   readonly #kv: SyncKvStorage
   readonly #owner: OwnerStore
-  readonly #connections: MailboxConnections
+  readonly #sendToOwner: (frame: Uint8Array) => void
   readonly #dispenser: PrekeyDispenser
 
-  constructor({ kv }: DurableObjectStorage, owner: OwnerStore, connections: MailboxConnections) {
+  constructor({ kv }: DurableObjectStorage, owner: OwnerStore, sendToOwner: (frame: Uint8Array) => void) {
     this.#kv = kv
     this.#owner = owner
-    this.#connections = connections
+    this.#sendToOwner = sendToOwner
     this.#dispenser = new PrekeyDispenser(owner)
   }
 
@@ -39,11 +38,7 @@ export class PrekeyDraws {
       return { head: this.#owner.prekeyHead(), stampNeeded: this.#owner.oneTimeLeft > 0 }
     const drawn = this.#dispenser.draw('stranger', Date.now())
     if (drawn?.oneTime !== undefined) this.#kv.put(KEY, [...draws, { source, challenge }])
-    const owner = this.#connections.owner()
-    if (drawn?.few === true && owner !== undefined) {
-      this.#connections.send(owner, encodeMail({ kind: 'prekeysLeft', left: drawn.left }))
-      this.#connections.flush()
-    }
+    if (drawn?.few === true) this.#sendToOwner(encodeMail({ kind: 'prekeysLeft', left: drawn.left }))
     return { head: drawn?.head, oneTime: drawn?.oneTime }
   }
 }

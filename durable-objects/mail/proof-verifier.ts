@@ -7,9 +7,9 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
+import type { PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
-import type { Incoming } from './put-queue.ts'
 
 /** Origins of one edge: its own, and perhaps an old name. */
 const AUDIENCES_KEPT_MAX = 8
@@ -33,7 +33,13 @@ export class ProofVerifier {
     this.#mailbox = mailbox
   }
 
-  async verify({ request, audience, address }: Incoming, rules: AccessRules): Promise<Proven | MailRefusal> {
+  /** `address` is the keyed hash of the sender's network address, or undefined if addresses are not limited. */
+  async verify(
+    request: PutRequest,
+    audience: Uint8Array,
+    address: string | undefined,
+    rules: AccessRules,
+  ): Promise<Proven | MailRefusal> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
     const context = {
       hash: this.#hash,

@@ -1,20 +1,32 @@
 // The Durable Object of a mailbox. It gives the mailbox machine (protocol/mail/mailbox/machine.ts) its storage, sockets and alarm, and
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { DropCounts } from '../../protocol/core/drops.ts'
-import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
+import type { Rate } from '../../protocol/core/rate-limit/token-bucket.ts'
+import {
+  KEEP_ALIVE_MS,
+  TOKEN_COST,
+  TOKENS_BURST,
+  TOKENS_PER_SECOND,
+} from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
-import { type RefusalCode, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { encodeMail, type HelloFrame, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
-import { type CallerRecord, newCaller } from '../../protocol/mail/mailbox/connection.ts'
+import { messagesOf } from '../../protocol/core/wire/batch.ts'
+import { encode } from '../../protocol/core/wire/codec.ts'
+import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
+import {
+  encodeMail,
+  type HelloFrame,
+  tryDecodeMail,
+  tryDecodePutRequest,
+} from '../../protocol/mail/frames.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'
-import { MAILBOX_SENDERS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { type MailboxPlace, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
 import type { MailReport } from '../../protocol/mail/mailbox/registry-report.ts'
@@ -25,165 +37,121 @@ import type {
   PrekeyDraw,
   PutOutcome,
 } from '../../protocol/mail/mailbox/types.ts'
-import { AUDIENCE_HEADER, HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-headers.ts'
-import { Admissions } from '../core/admissions.ts'
+import { HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { Alarm } from '../core/alarm.ts'
-import { EdgeObject, tracedFetch } from '../core/edge-object.ts'
 import type { Refusal } from '../core/feature.ts'
-import { Leases } from '../core/leases.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
-import {
-  addressTags,
-  answerClose,
-  answerKeepAlives,
-  isAtConnectionLimit,
-  refuseSocket,
-  upgraded,
-} from '../core/websocket.ts'
-import { type Caller, MailboxConnections } from './connections.ts'
+import { BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
+import { sendTo } from '../core/websocket.ts'
 import { storeDevice, storedDevices } from './device-store.ts'
-import { type MailboxEnv, mailboxRules } from './mailbox-env.ts'
+import { configOf, type MailboxEnv } from './mailbox-env.ts'
 import { MailboxExpiry } from './mailbox-expiry.ts'
 import { PrekeyDraws } from './prekey-draws.ts'
 import { ProofVerifier } from './proof-verifier.ts'
-import { PutForwarder } from './put-forwarder.ts'
-import { type Answer, type PutOrigin, PutQueue } from './put-queue.ts'
 import { RegistryNotifier } from './registry-notifier.ts'
-import { SocketHandler } from './socket-handler.ts'
 import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
-export class RelayMailbox extends EdgeObject<MailboxEnv> {
-  readonly #rules: ReturnType<typeof mailboxRules>
+/** The attachment of the owner's socket. */
+interface OwnerState {
+  /** The grant of the owner's pass, which is needed to renew it. */
+  readonly grant: Uint8Array
+  /** What the machine saved about this socket. It gets it back when the object wakes. */
+  state: Uint8Array
+}
+
+interface PutResult {
+  readonly outcome: PutOutcome
+  /** Undefined if the envelope was refused before it was hashed. */
+  readonly id: Uint8Array | undefined
+}
+
+type Answer = (outcome: PutOutcome) => void
+
+/** For the owner's frames that delete no envelope, priced as in a room. Above: the socket is closed as `flooding`. */
+const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
+/** Puts whose proofs are being verified. Their envelopes take up to 64 MiB, half the memory of an isolate. Above: `rate-limited`. */
+const VERIFYING_MAX = 256
+const BUSY_RETRY_MS = 250
+
+export class RelayMailbox extends SocketObject<MailboxEnv> {
+  protected readonly className = 'RelayMailbox'
+  /** Holds at most one socket, which is the owner's. */
+  protected readonly sockets: LeasedSockets<OwnerState>
   readonly #place: MailboxPlace | undefined
   readonly #tables: MailboxTables
   readonly #expiry: MailboxExpiry
   readonly #owner: SqliteOwnerStore
   readonly #alarm: Alarm
-  readonly #leases: Leases
-  readonly #connections: MailboxConnections
-  readonly #socketHandler: SocketHandler
-  readonly #putQueue: PutQueue
+  readonly #proofs: ProofVerifier
   readonly #prekeys: PrekeyDraws
   readonly #renewal: PassRenewal
   readonly #notifier: RegistryNotifier | undefined
-  readonly #admissions: Admissions
   readonly #drops = new DropCounts()
   #made: MailboxMachine<Answer> | undefined
-  /** Number of transactions with puts. */
-  #transactions = 0
+  #verifying = 0
   #storeFailures = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
-    this.#rules = mailboxRules(env)
     this.#place = placeOf(ctx.id.name)
     this.#tables = new MailboxTables(ctx.storage)
     this.#owner = new SqliteOwnerStore(this.#tables)
     this.#alarm = new Alarm(ctx, this.#tables.exist)
-    this.#leases = new Leases(ctx, env, this.#alarm)
-    this.#connections = new MailboxConnections(ctx)
-    this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, this.#connections)
+    this.sockets = new LeasedSockets(ctx, env, this.#alarm, {
+      version: 1,
+      silenceMs: 3 * KEEP_ALIVE_MS,
+      onClose: () => this.#ownerLeft(),
+    })
+    this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
     this.#renewal = new PassRenewal(env)
     if (this.#place !== undefined && env.REGISTRIES !== undefined)
       this.#notifier = new RegistryNotifier(env.REGISTRIES, this.#place)
     this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#notifier)
-    const { network, id } = this.#place ?? { network: '', id: new Uint8Array(SIZES.hash) }
-    const proofs = new ProofVerifier(env, id)
-    this.#putQueue = new PutQueue({
-      verify: (incoming) => proofs.verify(incoming, this.#owner.access()),
-      decide: (puts, refused) => {
-        for (const { reason, answer } of refused) {
-          this.#machine.tally.noteRefused(reason)
-          answer({ ok: false, reason, retryAfterMs: 0 })
-        }
-        if (puts.length > 0) this.#transactions++
-        this.#receive({ kind: 'puts', puts })
-      },
-    })
-    const flush = () => this.#connections.flush()
-    const close = (peer: Uint8Array, refusal: Refusal) => equalBytes(peer, id) && this.#closeOwner(refusal)
-    this.#admissions = new Admissions({ ctx, env, network, close })
-    this.#socketHandler = new SocketHandler({
-      mailbox: id,
-      rates: this.#rules.config.socket,
-      callers: this.#connections,
-      forwarding: new PutForwarder(env.MAILBOXES, network, flush),
-      put: (request, origin, answer) => this.#put(request, origin, answer),
-      ack: (ids) => this.#receive({ kind: 'ack', ids }),
-      renewPass: (caller) => ctx.waitUntil(this.#renewPass(caller)),
-      expel: (caller, code) => {
-        if (caller.record.isOwner) this.#admissions.dropped(id, code)
-        this.#leave(caller, code)
-      },
-      drop: (reason, { record }) => {
-        this.#drops.count(reason)
-        if (record.isOwner) this.#admissions.dropped(id, reason)
-      },
-    })
-    answerKeepAlives(ctx)
+    this.#proofs = new ProofVerifier(env, this.#place?.id ?? new Uint8Array(SIZES.hash))
   }
 
-  // ---- sockets ----------------------------------------------------------------------------------------------
+  // ---- the owner's socket -----------------------------------------------------------------------------------
 
-  /** Called by the Worker only. It has checked the pass of an owner. */
-  override fetch(request: Request): Response | Promise<Response> {
-    return tracedFetch(this.ctx, this.env, 'RelayMailbox', request, () => this.#accept(request))
-  }
-
-  #accept(request: Request): Response | Promise<Response> {
-    const { 0: client, 1: server } = new WebSocketPair()
-    const { headers } = request
-    const enter = (refusal: Refusal | undefined) => {
-      const { code = this.#enter(server, headers), retryAfterMs } = refusal ?? {}
-      if (code !== undefined) refuseSocket(server, code, retryAfterMs)
-      return upgraded(client)
-    }
-    // Senders are not admitted by their id. Each of their puts carries its own proof.
-    if (this.#place === undefined || !headers.has(HELLO_HEADER)) return enter(undefined)
-    const refusal = this.#admissions.admit(this.#place.id)
+  protected accept(newcomer: Newcomer): Refusal | undefined | Promise<Refusal | undefined> {
+    const hello = helloOf(newcomer.headers.get(HELLO_HEADER) ?? '')
+    const grant = fromBase64url(newcomer.headers.get(GRANT_HEADER) ?? '')
+    const id = this.#place?.id
+    if (id === undefined || hello === undefined || grant?.length !== GRANT_BYTES)
+      return { code: 'bad-request', retryAfterMs: 0 }
+    const enter = (refusal: Refusal | undefined) => refusal ?? this.#acceptOwner(newcomer, id, hello, grant)
+    const refusal = this.sockets.admissions.admit(id)
     return refusal instanceof Promise ? refusal.then(enter) : enter(refusal)
   }
 
-  /** Closes the owner's connection. Its messages stay until it may connect again. */
-  #closeOwner({ code, retryAfterMs }: Refusal): void {
-    const owner = this.#connections.owner()
-    if (owner !== undefined) this.#leave(owner, code, retryAfterMs)
-  }
-
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
-    const caller = this.#connections.of(socket)
-    if (caller === undefined) return
-    this.#socketHandler.receive(caller, message, Date.now())
-    if (caller.record.isOwner && this.#place !== undefined) this.#admissions.peerActive(this.#place.id)
-    // Saves the sender's new rate limits once for all frames of the message.
-    if (!this.#putQueue.hasPending) this.#connections.flush()
-  }
-
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    const caller = this.#connections.of(socket)
-    if (caller !== undefined) this.#leave(caller)
-    answerClose(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    const caller = this.#connections.of(socket)
-    if (caller !== undefined) this.#leave(caller)
-  }
-
-  renewLease(id: string, lease: Lease): void {
-    this.#leases.renew(id, lease)
+    const owner = this.sockets.of(socket)
+    if (owner === undefined) return
+    this.sockets.noteActive(socket)
+    const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
+    const isTooLarge = bytes.length > MAILBOX_MESSAGE_BYTES_MAX
+    const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
+    // The senders' rate limits already bound the acknowledgements that delete something.
+    if (frame?.kind === 'ack' && this.#receive({ kind: 'ack', ids: frame.ids })) return
+    const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
+    if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
+      this.sockets.noteDropped(socket, 'flooding')
+      this.sockets.close(socket, 'flooding')
+    } else if (wantsPass) this.ctx.waitUntil(this.#renewPass(socket, owner))
+    else if (frame?.kind !== 'ack') {
+      const code = isTooLarge ? 'too-large' : frame === undefined ? 'malformed' : 'unexpected'
+      this.#drops.count(code)
+      this.sockets.noteDropped(socket, code)
+      sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
+    }
   }
 
   override async alarm(): Promise<void> {
     this.#alarm.rang()
-    const owner = this.#connections.owner()
-    this.#leases.check(
-      () => owner && { socket: owner.socket, close: () => this.#leave(owner, 'lease-ended') },
-    )
+    this.sockets.checkLeases()
     this.#receive({ kind: 'wake' })
     // A mailbox with envelopes has another alarm.
     if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
-    await this.#expiry.check(owner !== undefined || this.#putQueue.hasPending, () => {
+    await this.#expiry.check(this.sockets.all.size > 0 || this.#verifying > 0, () => {
       this.#made = undefined
       return this.#tables.deleteAll()
     })
@@ -191,15 +159,27 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
 
   // ---- calls of the Worker and of other mailboxes --------------------------------------------
 
-  put(audience: Uint8Array, request: Uint8Array, address?: string) {
-    return new Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }>((resolve) => {
-      this.#put(request, { audience, address }, (outcome, id) => resolve({ outcome, id }))
+  async put(audience: Uint8Array, bytes: Uint8Array, address?: string): Promise<PutResult> {
+    const request = tryDecodePutRequest(bytes)
+    if (request === undefined) return refused('malformed')
+    if (!this.#owner.opened) return refused('no-such-mailbox')
+    if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
+    this.#verifying++
+    const proven = await this.#proofs
+      .verify(request, audience, address, this.#owner.access())
+      .finally(() => this.#verifying--)
+    if (typeof proven === 'string') {
+      this.#machine.tally.noteRefused(proven)
+      this.#notifyRegistry()
+      return refused(proven)
+    }
+    const { priority, ttlS, envelope } = request
+    const outcome = await new Promise<PutOutcome>((origin) => {
+      this.#receive({ kind: 'puts', puts: [{ ...proven, origin, priority, ttlMs: ttlS * 1_000, envelope }] })
     })
-  }
-
-  /** Returns the results in order. */
-  putAll(audience: Uint8Array, requests: readonly Uint8Array[], address?: string): Promise<PutOutcome[]> {
-    return Promise.all(requests.map(async (request) => (await this.put(audience, request, address)).outcome))
+    if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerAway)
+      this.tellFeatures(MAILBOX_EVENT.mailWaits)
+    return { outcome, id: proven.id }
   }
 
   page(cursor: Uint8Array | undefined, limit: number): Page | undefined {
@@ -261,8 +241,7 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
   probe() {
     return {
       opened: this.#owner.opened,
-      sockets: this.#connections.count,
-      transactions: this.#transactions,
+      sockets: this.sockets.all.size,
       storeFailures: this.#storeFailures,
       drops: this.#drops.all(),
     }
@@ -270,41 +249,30 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
 
   // ---- internal ------------------------------------------------------------------------------
 
-  /** Made at first use, because pings and forwarded puts do not need it. */
+  /** Made at first use, because many calls do not need it. */
   get #machine(): MailboxMachine<Answer> {
     if (this.#made !== undefined) return this.#made
     const store = new SqliteEnvelopeStore(this.#tables)
-    this.#made = new MailboxMachine(store, this.#rules.config, randomIncarnation())
-    const owner = this.#connections.owner()
-    if (owner !== undefined) this.#receive({ kind: 'resumed', state: owner.record.state })
+    this.#made = new MailboxMachine(store, configOf(this.env), randomIncarnation())
+    for (const { state } of this.sockets.all.values()) this.#receive({ kind: 'resumed', state })
     return this.#made
   }
 
-  #enter(socket: WebSocket, headers: Headers): RefusalCode | undefined {
-    const audience = fromBase64url(headers.get(AUDIENCE_HEADER) ?? '')
-    if (this.#place === undefined || audience?.length !== SIZES.hash) return 'bad-request'
-    const encodedHello = headers.get(HELLO_HEADER)
-    if (encodedHello === null) {
-      const tags = addressTags(headers)
-      if (this.#connections.senders >= MAILBOX_SENDERS_MAX) return 'edge-busy'
-      if (isAtConnectionLimit(this.ctx, tags, this.#rules.connectionsMax)) return 'edge-busy'
-      this.#connections.accept(socket, newCaller(audience, undefined), headers)
-      return undefined
-    }
-    const hello = helloOf(encodedHello)
-    const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
-    if (hello === undefined || grant?.length !== GRANT_BYTES) return 'bad-request'
-    this.#acceptOwner(socket, hello, newCaller(audience, grant), headers)
-    this.#leases.grant('owner', parseLease(headers.get(LEASE_HEADER)))
-    return undefined
-  }
-
-  #acceptOwner(socket: WebSocket, hello: HelloFrame, record: CallerRecord, headers: Headers): void {
+  #acceptOwner(
+    newcomer: Newcomer,
+    id: Uint8Array,
+    hello: HelloFrame,
+    grant: Uint8Array,
+  ): Refusal | undefined {
+    if (!this.sockets.admits(newcomer.caller)) return BUSY
     this.#open()
-    const before = this.#connections.owner()
-    if (before !== undefined) this.#leave(before, 'superseded')
+    for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
     const machine = this.#machine
-    const owner = this.#connections.accept(socket, record, headers)
+    this.sockets.add(
+      newcomer,
+      { grant, state: new Uint8Array() },
+      { peer: toBase64url(id), leaseId: 'owner' },
+    )
     const ready = {
       kind: 'ready',
       version: WIRE_VERSION,
@@ -312,58 +280,54 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
       stored: machine.stats(Date.now()).envelopes,
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
-    this.#connections.send(owner, encodeMail(ready))
+    this.#sendToOwner([encodeMail(ready)])
     this.tellFeatures(MAILBOX_EVENT.ownerConnected)
     const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
     this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
+    return undefined
   }
 
-  /**
-   * Removes a connection, and tells its peer why if there is a code. The machine hears of it only if the owner left by its current socket.
-   * The last events of an older one may arrive after the owner has come back, if the object slept meanwhile.
-   */
-  #leave(caller: Caller, code?: RefusalCode, retryAfterMs?: number): void {
-    const wasOwner = this.#connections.owner() === caller
-    this.#connections.dismiss(caller, code, retryAfterMs)
-    if (wasOwner) this.#expiry.postpone()
-    if (wasOwner && this.#made !== undefined) this.#receive({ kind: 'ownerGone' })
-  }
-
-  #put(bytes: Uint8Array, origin: PutOrigin, answer: Answer): void {
-    const request = tryDecodePutRequest(bytes)
-    if (request === undefined) return answer({ ok: false, reason: 'malformed', retryAfterMs: 0 })
-    if (!this.#owner.opened) return answer({ ok: false, reason: 'no-such-mailbox', retryAfterMs: 0 })
-    const answered: Answer = (outcome, id) => {
-      answer(outcome, id)
-      if (outcome.ok && !outcome.known && request.priority !== 'low' && this.#isOwnerAway)
-        this.tellFeatures(MAILBOX_EVENT.mailWaits)
-    }
-    this.#putQueue.add({ ...origin, request, answer: answered })
+  /** The close event of an older socket may arrive after the owner has come back, if the object slept in between. */
+  #ownerLeft(): void {
+    if (this.sockets.all.size > 0) return
+    this.#expiry.postpone()
+    if (this.#made !== undefined) this.#receive({ kind: 'ownerGone' })
   }
 
   /** The socket of a page that a phone has frozen stays open, but its pings stop. */
   get #isOwnerAway(): boolean {
-    const owner = this.#connections.owner()
-    const pingedAt = owner && this.ctx.getWebSocketAutoResponseTimestamp(owner.socket)
-    return owner === undefined || (!!pingedAt && Date.now() - pingedAt.getTime() > 3 * KEEP_ALIVE_MS)
+    const [socket] = this.sockets.all.keys()
+    return socket === undefined || this.sockets.isSilent(socket, Date.now())
   }
 
-  async #renewPass(caller: Caller): Promise<void> {
-    if (this.#place === undefined) return
-    this.#connections.send(caller, await this.#renewal.answer(this.#place.id, caller.record.grant))
-    this.#connections.flush()
+  async #renewPass(socket: WebSocket, { grant }: OwnerState): Promise<void> {
+    if (this.#place !== undefined && this.sockets.areCurrent)
+      sendTo(socket, await this.#renewal.answer(this.#place.id, grant))
+  }
+
+  /** The owner's window bounds the unread bytes. */
+  #sendToOwner(frames: readonly Uint8Array[]): void {
+    for (const message of messagesOf(frames))
+      for (const socket of this.sockets.all.keys()) sendTo(socket, message)
   }
 
   /** Returns how many envelopes were deleted, if the input did that. */
   #receive(input: MailboxInput<Answer>): number | undefined {
     let taken: number | undefined
+    const frames: Uint8Array[] = []
     for (const effect of this.#machine.receive(input, Date.now())) {
       if (effect.kind === 'taken') taken = effect.envelopes
       else if (effect.kind === 'answer') effect.to(effect.outcome)
       else if (effect.kind === 'storeFailed') this.#storeFailures++
-      else this.#connections.perform(effect)
+      else if (effect.kind === 'push')
+        frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
+      else
+        for (const [socket, owner] of this.sockets.all) {
+          owner.state = effect.state
+          this.sockets.save(socket)
+        }
     }
-    this.#connections.flush()
+    this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
     this.#notifyRegistry()
     return taken
@@ -379,6 +343,10 @@ export class RelayMailbox extends EdgeObject<MailboxEnv> {
     this.#owner.open()
     this.#notifier?.say()
   }
+}
+
+function refused(reason: MailRefusal, retryAfterMs = 0): PutResult {
+  return { outcome: { ok: false, reason, retryAfterMs }, id: undefined }
 }
 
 function randomIncarnation(): number {

@@ -1,26 +1,28 @@
 // The tables of a mailbox. `npm run migrations` makes the SQL in migrations/ from this file, and a test compares them.
 //
-// The platform charges for written rows. So there is no second index, and envelopes that arrive together share a row (envelope-batch.ts).
+// The platform charges for written rows. So there is no second index, and the mailbox's counts have no row of their own.
 // The key is SQLite's row number. `WITHOUT ROWID` writes as many rows, but inserting 4,000 envelopes of 4 KiB took 1.6 to 2 times as long
-// (three rounds, workerd 1.20261023.1), because inner nodes hold whole rows. A row is used again when its envelopes are deleted.
+// (three rounds, workerd 1.20261023.1), because inner nodes hold whole rows. A row is used again when its envelope is deleted.
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
 /**
- * Envelopes and counts. Deleting envelopes writes a row in any case, so the counts go into that row for free. New envelopes go into empty
- * rows first.
+ * One row for each envelope. Deleting an envelope writes a row in any case, so that row is emptied instead and gets the new counts for
+ * free. New envelopes go into empty rows first.
  */
-export const batches = sqliteTable('lots', {
+export const envelopes = sqliteTable('envelopes', {
   place: integer().primaryKey(),
   /** How often counts were written. The row with the highest number has the current ones. 0: no counts. */
   counted: integer().notNull(),
-  /** Packed metadata of the envelopes. Empty in an empty row. */
-  heads: bytes().notNull(),
   /** As JSON. */
   counts: text().notNull(),
-  /** The contents of the envelopes. The last column, so that reading the metadata does not touch its pages. */
-  envelopes: bytes().notNull(),
+  /** The envelope's id. This and the next two columns are empty in an empty row. */
+  id: bytes().notNull(),
+  /** The rest of its metadata, as JSON. */
+  head: text().notNull(),
+  /** The last column, so that reading the metadata does not touch its pages. */
+  envelope: bytes().notNull(),
 })
 
 /** One row. None if the mailbox was never opened. */

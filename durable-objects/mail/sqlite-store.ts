@@ -13,17 +13,6 @@ import {
 } from '../../protocol/mail/mailbox/types.ts'
 import { deleteEverything } from '../core/storage-events.ts'
 import { Tables } from '../core/tables.ts'
-import { BatchCache } from './batch-cache.ts'
-import {
-  EMPTY_BATCH,
-  type EnvelopeBatch,
-  envelopeIn,
-  packHeads,
-  splitIntoBatches,
-  unpackHeads,
-  without,
-} from './envelope-batch.ts'
-import { EnvelopeRows, type Touched } from './envelope-rows.ts'
 import { migrations } from './migrations/index.ts'
 import { prepareStatements, type Statements } from './statements.ts'
 
@@ -67,10 +56,18 @@ export class MailboxTables {
   }
 }
 
+/** Where things are in the table of envelopes. It is read once, and changed only after a write has succeeded. */
+interface Places {
+  readonly bySeq: Map<number, number>
+  readonly empty: number[]
+  last: number
+  /** The row with the newest counts. */
+  newest: { readonly place: number; readonly counted: number }
+}
+
 export class SqliteEnvelopeStore implements EnvelopeStore {
   readonly #tables: MailboxTables
-  readonly #recent = new BatchCache()
-  #rows: EnvelopeRows | undefined
+  #loaded: Places | undefined
 
   constructor(tables: MailboxTables) {
     this.#tables = tables
@@ -78,113 +75,75 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
 
   heads(): Iterable<EnvelopeHead> {
     const all: EnvelopeHead[] = []
-    if (!this.#tables.exist) return all
-    const rows = new EnvelopeRows()
-    for (const { place, counted, heads: packed } of this.#tables.statements.rows.all()) {
-      const heads = unpackHeads(packed)
-      rows.found(place, counted, heads)
-      for (const head of heads) all.push(head)
+    const places: Places = { bySeq: new Map(), empty: [], last: 0, newest: { place: 0, counted: 0 } }
+    for (const { place, counted, id, head } of this.#tables.exist
+      ? this.#tables.statements.heads.all()
+      : []) {
+      places.last = Math.max(places.last, place)
+      if (counted > places.newest.counted) places.newest = { place, counted }
+      if (head === '') places.empty.push(place)
+      else {
+        const stored: EnvelopeHead = { ...JSON.parse(head), id }
+        places.bySeq.set(stored.seq, place)
+        all.push(stored)
+      }
     }
-    this.#rows = rows
+    this.#loaded = places
     return all.sort((a, b) => a.seq - b.seq)
   }
 
   insert(envelopes: readonly StoredEnvelope[]): void {
     if (envelopes.length === 0) return
-    if (!this.#tables.exist) this.#tables.make()
-    const rows = this.#known()
+    this.#tables.make()
+    const places = this.#places
     const seqs = new Set(envelopes.map(({ seq }) => seq))
-    if (seqs.size < envelopes.length || envelopes.some(({ seq }) => rows.placeOf(seq) !== undefined))
+    if (seqs.size < envelopes.length || envelopes.some(({ seq }) => places.bySeq.has(seq)))
       throw new Error('an envelope with this seq is already stored')
-    const batches = splitIntoBatches(envelopes)
-    const places = rows.places(batches.length)
-    this.#tables.change(batches.length, ({ put }) => {
-      for (const [at, batch] of batches.entries())
-        put.run({ place: places[at] as number, ...columnsOf(batch) })
+    let { last } = places
+    const rows = envelopes.map((stored, at) => ({ stored, place: places.empty[at] ?? ++last }))
+    this.#tables.change(rows.length, ({ put }) => {
+      for (const { stored, place } of rows) {
+        const { id, envelope, ...head } = stored
+        put.run({ place, id, head: JSON.stringify(head), envelope })
+      }
     })
-    rows.used(places)
-    for (const [at, { heads }] of batches.entries()) rows.filled(places[at] as number, heads)
+    places.last = last
+    places.empty.splice(0, rows.length)
+    for (const { stored, place } of rows) places.bySeq.set(stored.seq, place)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
-    if (heads.length === 0 || !this.#tables.exist) return
-    const rows = this.#known()
-    const touched = rows.touchedBy(heads)
-    const { written, deleted } = this.#after(touched)
-    const last = written.at(-1)
-    if (last === undefined) return
-    const note = { counted: rows.counted.number + 1, counts: JSON.stringify(counts) }
-    this.#tables.change(touched.length, ({ write, remove }) => {
-      for (const row of written)
-        write.run({ place: row.place, ...columnsOf(row.batch), ...(row === last ? note : NO_NOTE) })
+    const places = this.#places
+    const [emptied, ...deleted] = new Set(heads.flatMap(({ seq }) => places.bySeq.get(seq) ?? []))
+    if (emptied === undefined) return
+    const newest = { place: emptied, counted: places.newest.counted + 1 }
+    this.#tables.change(1 + deleted.length, ({ empty, remove }) => {
+      empty.run({ ...newest, counts: JSON.stringify(counts) })
       for (const place of deleted) remove.run({ place })
     })
-    rows.deleted(touched)
-    rows.countedIn(last.place)
-    if (last.batch.heads.length === 0) rows.emptied(last.place)
-    for (const { place, batch } of written) this.#recent.keep(place, batch)
-    for (const place of deleted) this.#recent.keep(place, EMPTY_BATCH)
+    places.newest = newest
+    places.empty.push(emptied)
+    for (const { seq } of heads) places.bySeq.delete(seq)
   }
 
   /** Counts that were added in a later version are 0. */
   counts(): MailCounts | undefined {
-    if (!this.#tables.exist) return undefined
-    const note = this.#tables.statements.counts.get({ place: this.#known().counted.place })
-    if (note === undefined) return undefined
-    const counts = JSON.parse(note.counts) as MailCounts
+    const { place, counted } = this.#places.newest
+    const row = counted === 0 ? undefined : this.#tables.statements.counts.get({ place })
+    if (row === undefined) return undefined
+    const counts = JSON.parse(row.counts) as MailCounts
     return { ...NO_MAIL_COUNTS, ...counts, refused: { ...NO_MAIL_COUNTS.refused, ...counts.refused } }
   }
 
   envelope({ seq }: EnvelopeHead): Uint8Array | undefined {
-    const place = this.#tables.exist ? this.#known().placeOf(seq) : undefined
-    const batch = place === undefined ? undefined : this.#batch(place)
-    return batch && envelopeIn(batch, seq)
+    const place = this.#places.bySeq.get(seq)
+    return place === undefined ? undefined : this.#tables.statements.envelope.get({ place })?.envelope
   }
 
-  /** Deletes rows without envelopes. One row is written in any case, and gets the new counts. */
-  #after(touched: readonly Touched[]): After {
-    const written: Written[] = []
-    const deleted: number[] = []
-    for (const { place, seqs, emptied } of touched) {
-      const batch = emptied ? undefined : this.#batch(place)
-      if (batch === undefined) deleted.push(place)
-      else written.push({ place, batch: without(batch, seqs) })
-    }
-    const empty = written.length === 0 ? deleted.pop() : undefined
-    if (empty !== undefined) written.push({ place: empty, batch: EMPTY_BATCH })
-    return { written, deleted }
+  get #places(): Places {
+    if (this.#loaded === undefined) this.heads()
+    return this.#loaded as Places
   }
-
-  #batch(place: number): EnvelopeBatch | undefined {
-    const recent = this.#recent.get(place)
-    if (recent !== undefined) return recent
-    const row = this.#tables.statements.batch.get({ place })
-    if (row === undefined) return undefined
-    const batch = { heads: unpackHeads(row.heads), envelopes: row.envelopes }
-    this.#recent.keep(place, batch)
-    return batch
-  }
-
-  #known(): EnvelopeRows {
-    if (this.#rows === undefined) this.heads()
-    return this.#rows as EnvelopeRows
-  }
-}
-
-interface Written {
-  readonly place: number
-  readonly batch: EnvelopeBatch
-}
-
-interface After {
-  readonly written: readonly Written[]
-  readonly deleted: readonly number[]
-}
-
-const NO_NOTE = { counted: 0, counts: '' }
-
-function columnsOf({ heads, envelopes }: EnvelopeBatch) {
-  return { heads: packHeads(heads), envelopes }
 }
 
 export class SqliteOwnerStore implements OwnerStore {

@@ -2,7 +2,7 @@
 
 import { asc, eq, lt, type Placeholder, sql } from 'drizzle-orm'
 import type { Database } from '../core/tables.ts'
-import { batches, oneTimePrekeys, owners, publications } from './schema.ts'
+import { envelopes, oneTimePrekeys, owners, publications } from './schema.ts'
 
 const { placeholder } = sql
 
@@ -20,34 +20,34 @@ export function prepareStatements(db: Database) {
 }
 
 function envelopeStatements(db: Database) {
-  const at = eq(batches.place, placeholder('place'))
-  const excluded = { heads: sql`excluded.heads`, envelopes: sql`excluded.envelopes` }
-  const counted = { counted: sql`excluded.counted`, counts: sql`excluded.counts` }
+  const { place, counted, counts, id, head, envelope } = envelopes
+  const at = eq(place, placeholder('place'))
+  const nothing = sql`x''`
   return {
-    rows: db
-      .select({ place: batches.place, counted: batches.counted, heads: batches.heads })
-      .from(batches)
-      .orderBy(asc(batches.place))
-      .prepare(),
+    heads: db.select({ place, counted, id, head }).from(envelopes).prepare(),
     /** Writes into a new or empty row. Counts in an empty row stay. */
     put: db
-      .insert(batches)
-      .values({ ...values('place', 'heads', 'envelopes'), counted: 0, counts: '' })
-      .onConflictDoUpdate({ target: batches.place, set: excluded })
+      .insert(envelopes)
+      .values({ ...values('place', 'id', 'head', 'envelope'), counted: 0, counts: '' })
+      .onConflictDoUpdate({
+        target: place,
+        set: { id: sql`excluded.id`, head: sql`excluded.head`, envelope: sql`excluded.envelope` },
+      })
       .prepare(),
-    /** Replaces the whole row. */
-    write: db
-      .insert(batches)
-      .values(values('place', 'counted', 'heads', 'counts', 'envelopes'))
-      .onConflictDoUpdate({ target: batches.place, set: { ...excluded, ...counted } })
-      .prepare(),
-    remove: db.delete(batches).where(at).prepare(),
-    batch: db
-      .select({ heads: batches.heads, envelopes: batches.envelopes })
-      .from(batches)
+    empty: db
+      .update(envelopes)
+      .set({
+        counted: sql`${placeholder('counted')}`,
+        counts: sql`${placeholder('counts')}`,
+        id: nothing,
+        head: '',
+        envelope: nothing,
+      })
       .where(at)
       .prepare(),
-    counts: db.select({ counts: batches.counts }).from(batches).where(at).prepare(),
+    remove: db.delete(envelopes).where(at).prepare(),
+    envelope: db.select({ envelope }).from(envelopes).where(at).prepare(),
+    counts: db.select({ counts }).from(envelopes).where(at).prepare(),
   }
 }
 

@@ -10,9 +10,6 @@ export const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
 export const MAIL_FRAME = {
   hello: 0x60, //         1 version + window (4 envelopes + 4 bytes) + a cursor, or nothing. Owner to mailbox, in the upgrade
   ready: 0x61, //         1 version + 4 keep-alive ms + 4 envelopes stored + 2 one-time prekeys left. Lax
-  put: 0x62, //           4 token + 32 mailbox + 1 priority + 4 TTL in seconds + proof + envelope
-  stored: 0x63, //        4 token + 1 stored before + 4 TTL in seconds. Exact
-  refused: 0x64, //       4 token + 1 reason + 4 retry after ms. Exact
   envelope: 0x65, //      16 id + 1 priority + 4 hour of arrival + 34 cursor + envelope. Mailbox to owner
   ack: 0x66, //           repeated: 16 id, up to 1,024. Exact. The owner stored them; the mailbox deletes them
   prekeysLeft: 0x67, //   2 one-time prekeys left. Exact. Sent when few are left

@@ -2,11 +2,10 @@
 // load them. decodeMail throws only WireError.
 
 import { CHALLENGE_BYTES, STAMP_BYTES } from '../core/crypto/admission/layout.ts'
-import { PEER_ID_BYTES } from '../core/peer-id.ts'
 import type { Priority } from '../core/priority-queue.ts'
 import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
 import { nameOf } from '../core/wire/frame-registry.ts'
-import { MAIL_FRAME, MAIL_PROOF, MAIL_REFUSAL, type MailRefusal } from './frame-types.ts'
+import { MAIL_FRAME, MAIL_PROOF } from './frame-types.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 import { readPriority, writePriority } from './priority-byte.ts'
 
@@ -19,7 +18,7 @@ export type Proof =
   | { readonly kind: 'access'; readonly day: number; readonly mac: Uint8Array }
   | { readonly kind: 'stamp'; readonly challenge: Uint8Array; readonly stamp: Uint8Array }
 
-/** A request to store an envelope. Over HTTP this is the whole body. */
+/** A request to store an envelope. It is the body of `POST /v1/mailboxes/:id/messages`. */
 export interface PutRequest {
   readonly priority: Priority
   readonly ttlS: number
@@ -42,23 +41,6 @@ export interface ReadyFrame {
   readonly stored: number
   readonly oneTimeLeft: number
 }
-export interface PutFrame extends PutRequest {
-  readonly kind: 'put'
-  readonly token: number
-  readonly mailbox: Uint8Array
-}
-export interface StoredFrame {
-  readonly kind: 'stored'
-  readonly token: number
-  readonly known: boolean
-  readonly ttlS: number
-}
-export interface RefusedFrame {
-  readonly kind: 'refused'
-  readonly token: number
-  readonly reason: MailRefusal
-  readonly retryAfterMs: number
-}
 export interface EnvelopeFrame {
   readonly kind: 'envelope'
   readonly id: Uint8Array
@@ -77,15 +59,7 @@ export interface PrekeysLeftFrame {
   readonly left: number
 }
 
-export type MailFrame =
-  | HelloFrame
-  | ReadyFrame
-  | PutFrame
-  | StoredFrame
-  | RefusedFrame
-  | EnvelopeFrame
-  | MailAckFrame
-  | PrekeysLeftFrame
+export type MailFrame = HelloFrame | ReadyFrame | EnvelopeFrame | MailAckFrame | PrekeysLeftFrame
 export type MailFrameKind = MailFrame['kind']
 type FrameOf<Kind extends MailFrameKind> = Extract<MailFrame, { kind: Kind }>
 
@@ -139,12 +113,6 @@ function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-function readBool(from: Reader): boolean {
-  const value = from.u8()
-  if (value > 1) throw new WireError('bad-value')
-  return value === 1
-}
-
 function writeRequest({ priority, ttlS, proof, envelope }: PutRequest, to: Writer): void {
   writePriority(to, priority).u32(ttlS).u8(MAIL_PROOF[proof.kind])
   if (proof.kind === 'access') to.u32(proof.day).bytes(proof.mac)
@@ -186,32 +154,6 @@ const LAYOUTS: { readonly [Kind in MailFrameKind]: Layout<FrameOf<Kind>> } = {
       const [version, keepAliveMs, stored, oneTimeLeft] = [from.u8(), from.u32(), from.u32(), from.u16()]
       from.rest() // Lax: later versions may add fields
       return { kind: 'ready', version, keepAliveMs, stored, oneTimeLeft }
-    },
-  },
-  put: {
-    write: (f, to) => {
-      to.u32(f.token).bytes(f.mailbox)
-      writeRequest(f, to)
-    },
-    read: (from) => {
-      const [token, mailbox] = [from.u32(), from.bytes(PEER_ID_BYTES)]
-      return { kind: 'put', token, mailbox, ...readRequest(from) }
-    },
-  },
-  stored: {
-    write: (f, to) =>
-      to
-        .u32(f.token)
-        .u8(f.known ? 1 : 0)
-        .u32(f.ttlS),
-    read: (from) => ({ kind: 'stored', token: from.u32(), known: readBool(from), ttlS: from.u32() }),
-  },
-  refused: {
-    write: (f, to) => to.u32(f.token).u8(MAIL_REFUSAL[f.reason]).u32(f.retryAfterMs),
-    read: (from) => {
-      const [token, reason] = [from.u32(), nameOf(MAIL_REFUSAL, from.u8())]
-      if (reason === undefined) throw new WireError('bad-value')
-      return { kind: 'refused', token, reason, retryAfterMs: from.u32() }
     },
   },
   envelope: {

@@ -5,7 +5,7 @@ import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../protocol/blacklist/limits.ts
 import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
-import { MAILBOX_BATCH_ENVELOPES_MAX, REGISTRY_ASKS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { REGISTRY_ASKS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { WATCH_EVERY_MS, WATCH_QUIET_MS } from '../../protocol/network/limits.ts'
 import { agreements } from './agreement.ts'
 import { dollarsBeyond, marginalDollars, monthlyDollars, overFree } from './bill.ts'
@@ -34,7 +34,6 @@ import {
   OPENING_ROWS,
   PROVIDED_TOGETHER,
   PUBLISHING_ROWS,
-  PUT_TOGETHER,
   RELAY,
   REQUEST_CPU_MS,
   ROOMS,
@@ -112,19 +111,10 @@ function mailboxes(): string {
 
 ${perMillion([
   ['mails sent over HTTP', MAILBOXES.putByRequest],
-  ['mails sent over a socket to the mailbox', MAILBOXES.putBySocket],
-  [`mails sent over a socket to the mailbox, ${PUT_TOGETHER} in a frame`, MAILBOXES.putTogether],
-  ['mails sent over a socket to another mailbox, which forwards them', MAILBOXES.putPassedOn],
   ['mails delivered to the owner', RELAY.direct],
   ['mails acknowledged, each in a frame', MAILBOXES.takenAlone],
-  [`mails that arrived alone, acknowledged ${TOOK_TOGETHER} in a frame`, MAILBOXES.takenTogether],
-  [`mails that arrived together, acknowledged ${TOOK_TOGETHER} in a frame`, MAILBOXES.lotsTaken],
+  [`mails acknowledged ${TOOK_TOGETHER} in a frame`, MAILBOXES.takenTogether],
   ['**mails over HTTP, each acknowledged alone**', plus(MAILBOXES.putByRequest, MAILBOXES.takenAlone)],
-  ['**mails over a socket, acknowledged together**', plus(MAILBOXES.putBySocket, MAILBOXES.takenTogether)],
-  [
-    '**mails over a socket, sent and acknowledged together**',
-    plus(MAILBOXES.putTogether, MAILBOXES.lotsTaken),
-  ],
   ['owners’ sockets opened', MAILBOXES.connect],
   ['alarms', MAILBOXES.alarm],
   ['reports that a mailbox’s figures have changed', MAILBOXES.news],
@@ -135,8 +125,7 @@ ${perMillion([
   ],
 ])}
 
-Small mails that arrive together share a row, up to ${MAILBOX_BATCH_ENVELOPES_MAX} of them. If the owner acknowledges them together, that costs one more row. If it acknowledges
-them one by one, each costs a row, because the mailbox writes the others again.
+
 
 These figures leave out devices. The SDK asks for the recipient’s device list before a mail, which is one more request to the Worker and to an
 object. Each further device has its own mailbox and gets its own copy. A device that connects writes to the list at most once an hour.
@@ -266,8 +255,7 @@ export function costPage(): string {
 The prices are in US dollars, for Cloudflare’s Workers Paid plan (${dollars(PLAN_DOLLARS)} a month), at its prices of ${AS_OF}. \`npm run cost\` writes this page from
 [prices](../scripts/cost/prices.ts) and [counters](../scripts/cost/usage.ts). Tests compare the counters with the running edge.
 
-In short: messages over direct connections cost nothing, and relayed messages very little. **Written rows** cost the most. A mail costs ${LETTER_ROWS.put + LETTER_ROWS.taken} rows. ${PUT_TOGETHER} small
-mails that arrive and are acknowledged together cost the same ${LETTER_ROWS.put + LETTER_ROWS.taken}.
+In short: messages over direct connections cost nothing, and relayed messages very little. **Written rows** cost the most. A mail costs ${LETTER_ROWS.put + LETTER_ROWS.taken} rows.
 
 ${prices()}
 

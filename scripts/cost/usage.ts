@@ -7,7 +7,6 @@ import { REGISTRIES } from '../../protocol/core/registries.ts'
 import { REPORT_EVERY_MS } from '../../protocol/core/report-period.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/limits.ts'
 import { ROOTS } from '../../protocol/dht/shard-name.ts'
-import { MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { DISCOVERY_NEAREST, DISCOVERY_RESIDENTS_MAX } from '../../protocol/mesh/discovery/limits.ts'
 import {
   REPORT_SILENT_PERIODS,
@@ -83,8 +82,6 @@ export function usageOf(happening: Happening): Usage {
   }
 }
 
-/** Small mails in one frame. */
-export const PUT_TOGETHER = MAILBOX_BATCH_ENVELOPES_MAX
 /** Mails acknowledged in one frame. */
 export const TOOK_TOGETHER = 32
 
@@ -157,7 +154,6 @@ export const DHT = {
 
 const put = { rowsWritten: LETTER_ROWS.put }
 const taken = { rowsWritten: LETTER_ROWS.taken }
-const rowsTogether = (rows: number) => ({ rowsWritten: rows / PUT_TOGETHER })
 
 export const MAILBOXES = {
   open: usageOf({
@@ -167,13 +163,8 @@ export const MAILBOXES = {
   }),
   connect: usageOf({ workerRequests: 1, objectRequests: 1 }),
   putByRequest: usageOf({ workerRequests: 1, objectRequests: 1, ...put }),
-  putBySocket: usageOf({ messages: 1, ...put }),
-  putTogether: usageOf({ messages: 1 / PUT_TOGETHER, ...rowsTogether(LETTER_ROWS.put) }),
-  putPassedOn: usageOf({ messages: 1, objectRequests: 1, ...put }),
   takenAlone: usageOf({ messages: 1, ...taken }),
   takenTogether: usageOf({ messages: 1 / TOOK_TOGETHER, ...taken }),
-  /** Mails that also arrived together. */
-  lotsTaken: usageOf({ messages: 1 / TOOK_TOGETHER, ...rowsTogether(LETTER_ROWS.taken) }),
   alarm: usageOf({ objectRequests: 1, rowsWritten: ALARM_ROWS }),
   /** Reports to the registry that the figures have changed: once after the mailbox wakes, and after each request for them. */
   news: usageOf({ objectRequests: 1 }),

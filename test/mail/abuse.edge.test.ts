@@ -1,29 +1,18 @@
 // One attacker beside honest senders at a real mailbox: it fills the space, draws prekeys, or sends garbage.
 
 import { evictDurableObject } from 'cloudflare:test'
-import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
+import { TOKENS_BURST } from '../../protocol/core/room/limits.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { encode } from '../../protocol/core/wire/codec.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { allows, publishes } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
-import {
-  contactPut,
-  KIB,
-  type MailOwner,
-  newEnvelope,
-  newOwner,
-  publicationOf,
-  stampProof,
-} from './participants.ts'
+import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, stampProof } from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 const from = (host: number) => ({ 'CF-Connecting-IP': `203.0.113.${host}` })
@@ -51,7 +40,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, stamp = ''): 
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
-it('mailbox: one address fills only its share, by HTTP or socket, and ten newcomers get through', () =>
+it('mailbox: one address fills only its share, also after the mailbox slept, and ten newcomers get through', () =>
   deployedWith({ STAMP_BITS: '4', MAILBOX_LETTERS_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
@@ -61,13 +50,7 @@ it('mailbox: one address fills only its share, by HTTP or socket, and ten newcom
     }
     for (let n = 0; n < 16; n++) await send(100)
     await evictDurableObject(mailboxObject(owner.id))
-    for (const via of [owner, await newOwner()]) {
-      const headers = { ...from(100), Upgrade: 'websocket', 'Sec-WebSocket-Protocol': SUBPROTOCOL }
-      const { webSocket } = await exports.default.fetch(ORIGIN + pathOf(via), { headers })
-      const socket = new MailSocket(webSocket as WebSocket)
-      socket.send({ kind: 'put', token: 1, mailbox: owner.id, ...(await stamped(owner, newEnvelope())) })
-      expect(await socket.next('refused')).toMatchObject({ reason: 'over-quota' })
-    }
+    expect(await send(100)).toBe(507)
     for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
   }))
 
@@ -97,30 +80,8 @@ it('prekeys: after the free draws each needs a new valid stamp, until the next p
     expect(await getsOneTime(owner, {})).toBe(true)
   }))
 
-it.each([
-  ['unknown frames', 0xff],
-  ['malformed puts for other mailboxes', MAIL_FRAME.put],
-])('mailbox socket: is closed after a few %s, and an honest sender gets through', async (_, type) => {
-  const owner = await newOwner()
-  await allows(owner)
-  const [attacker, honest] = [await MailSocket.sender(owner), await MailSocket.sender(owner)]
-  const frames = Array.from({ length: 30 }, () => Uint8Array.of(type, ...newEnvelope(40)))
-  attacker.sendBytes(encode({ kind: 'batch', frames }))
-  honest.send({ kind: 'put', token: 1, mailbox: owner.id, ...(await contactPut(owner)) })
-  await honest.next('stored')
-  await expect.poll(() => attacker.closed?.reason, { timeout: 10_000 }).toBe('flooding')
-  expect(attacker.frames.length).toBeLessThan(15)
+it('mailbox socket: is closed if its owner floods it with frames that delete nothing', async () => {
+  const socket = await MailSocket.owner(await newOwner())
+  for (let n = 0; n < 2 * TOKENS_BURST; n++) socket.send({ kind: 'ack', ids: [] })
+  expect((await socket.closing()).reason).toBe('flooding')
 })
-
-it.each(['a false proof', 'an invented mailbox'])(
-  'mailbox socket: is closed after well-formed puts with %s',
-  async (fault) => {
-    const [owner, invented] = [await newOwner(), await newOwner()]
-    await allows(owner)
-    const attacker = await MailSocket.sender(owner)
-    const mailbox = fault === 'a false proof' ? owner.id : invented.id
-    const put = await contactPut(invented)
-    for (let token = 0; token < 30; token++) attacker.send({ kind: 'put', token, mailbox, ...put })
-    await expect.poll(() => attacker.closed?.reason, { timeout: 10_000 }).toBe('flooding')
-  },
-)

@@ -181,7 +181,7 @@ describe('malicious mailbox', () => {
     for (const bytes of noise) bytes[0] = 0xff // No frame begins with this byte.
     for (const bytes of noise) bob.box.ownerSocket?.sends(bytes)
     bob.box.ownerSocket?.ready(1, 64) // A second time.
-    bob.box.ownerSocket?.says({ kind: 'stored', token: 1, known: false, ttlS: 60 })
+    bob.box.ownerSocket?.says({ kind: 'ack', ids: [] })
     bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
     const { malformed = 0, unexpected, 'too-large': tooLarge } = dropsOf(bob)

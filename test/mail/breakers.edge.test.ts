@@ -18,7 +18,9 @@ async function mailbox(broken = false) {
   const owner = await newOwner()
   await allows(owner)
   if (broken)
-    await runInDurableObject(mailboxObject(owner.id), (_, { storage }) => storage.sql.exec('DROP TABLE lots'))
+    await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
+      storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
+    )
   return owner
 }
 
@@ -38,9 +40,7 @@ describe('mailbox that fails', () => {
       figures.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
     expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([OBJECT_CALLS_MIN, 1, 0])
     await runInDurableObject(mailboxObject(bad.id), (_, { storage }) =>
-      storage.sql.exec(
-        'CREATE TABLE lots (place INTEGER PRIMARY KEY NOT NULL, heads BLOB NOT NULL, envelopes BLOB NOT NULL)',
-      ),
+      storage.sql.exec('ALTER TABLE lost RENAME TO envelopes'),
     )
     const well = async () => expect((await reads(bad)).status).toBe(200)
     await vi.waitFor(well, { timeout: 20_000, interval: 100 })

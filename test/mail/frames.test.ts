@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { WireError } from '../../protocol/core/wire/bytes.ts'
-import { MAIL_FRAME, MAIL_PROOF, MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
+import { MAIL_FRAME, MAIL_PROOF } from '../../protocol/mail/frame-types.ts'
 import {
   decodeMail,
   encodeMail,
@@ -35,14 +35,10 @@ const proof: fc.Arbitrary<Proof> = fc.oneof(
   ),
 )
 const request = { priority, ttlS: u32, proof, envelope: rest }
-const refusals = Object.keys(MAIL_REFUSAL) as MailRefusal[]
 
 const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrary<unknown>>>>> = {
   hello: { version: u8, envelopes: u32, bytes: u32, cursor: rest },
   ready: { version: u8, keepAliveMs: u32, stored: u32, oneTimeLeft: u16 },
-  put: { token: u32, mailbox: exactly(32), ...request },
-  stored: { token: u32, known: fc.boolean(), ttlS: u32 },
-  refused: { token: u32, reason: fc.constantFrom(...refusals), retryAfterMs: u32 },
   envelope: { id: exactly(16), priority, hour: u32, cursor: exactly(34), envelope: rest },
   ack: { ids: fc.array(exactly(16), { maxLength: 5 }) },
   prekeysLeft: { left: u16 },
@@ -103,7 +99,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
   })
 })
 
-const EXACT: Partial<Record<MailFrameKind, number>> = { stored: 10, refused: 10, prekeysLeft: 3 }
+const EXACT: Partial<Record<MailFrameKind, number>> = { prekeysLeft: 3 }
 it.each(Object.entries(EXACT))('a %s has %i bytes, no fewer and no more', (kind, size) => {
   fc.assert(
     fc.property(framesOf(kind as MailFrameKind), (frame) => {
@@ -140,31 +136,26 @@ describe('decodeMail()', () => {
   })
 
   it('decodeMail(): returns envelopes as views, without copies', () => {
-    const frame = fc.sample(framesOf('put'), 1)[0] as Extract<MailFrame, { kind: 'put' }>
+    const frame = fc.sample(framesOf('envelope'), 1)[0] as MailFrame
     const bytes = encodeMail(frame)
     const back = decodeMail(bytes)
-    expect(back.kind === 'put' && back.envelope.buffer).toBe(bytes.buffer)
+    expect(back.kind === 'envelope' && back.envelope.buffer).toBe(bytes.buffer)
   })
 
-  it('decodeMail(): refuses unknown priorities, proofs, booleans and reasons', () => {
-    const put = encodeMail(fc.sample(framesOf('put'), 1)[0] as MailFrame)
-    expect(read(put.slice().fill(4, 37, 38))).toBe('bad-value')
-    expect(read(put.slice().fill(3, 42, 43))).toBe('bad-value')
-    expect(read(Uint8Array.of(MAIL_FRAME.stored, 0, 0, 0, 1, 2, 0, 0, 0, 0))).toBe('bad-value')
-    expect(read(Uint8Array.of(MAIL_FRAME.refused, 0, 0, 0, 1, 99, 0, 0, 0, 0))).toBe('bad-value')
+  it('decodeMail(): refuses unknown priorities', () => {
+    const frame = encodeMail(fc.sample(framesOf('envelope'), 1)[0] as MailFrame)
+    expect(read(frame.fill(4, 17, 18))).toBe('bad-value')
   })
 })
 
 describe('put request over HTTP', () => {
   const requests = fc.record(request, { noNullPrototype: true })
 
-  it('put request: has the same bytes as the frame after token and mailbox', () => {
+  it('put request: is decoded as it was encoded', () => {
     fc.assert(
       fc.property(requests, (request) => {
         const body = encodePutRequest(request)
         expect(tryDecodePutRequest(body)).toEqual(request)
-        const frame = encodeMail({ kind: 'put', token: 1, mailbox: new Uint8Array(32), ...request })
-        expect(toHex(frame.subarray(37))).toBe(toHex(body))
       }),
     )
   })

@@ -16,7 +16,7 @@ import { ask } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, put } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
-import { contactPut, idOf, type MailOwner, newEnvelope, newOwner } from './participants.ts'
+import { contactPut, idOf, newEnvelope, newOwner } from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 const TYPES = Object.values(MAIL_FRAME)
@@ -24,26 +24,15 @@ const TYPES = Object.values(MAIL_FRAME)
 const mutated = (random: Random, good: Uint8Array) =>
   mutatedFrame(random, good, { types: TYPES, changesWithin: 200 })
 
-async function goodFrames(owner: MailOwner): Promise<Uint8Array[]> {
-  const request = await contactPut(owner)
-  const other = await newOwner()
+async function goodFrames(): Promise<Uint8Array[]> {
   const frames: MailFrame[] = [
-    { kind: 'put', token: 1, mailbox: owner.id, ...request },
-    { kind: 'put', token: 2, mailbox: other.id, ...request },
     { kind: 'ack', ids: [await idOf(newEnvelope())] },
     { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
     { kind: 'ready', version: 1, keepAliveMs: 1, stored: 1, oneTimeLeft: 1 },
-    { kind: 'stored', token: 1, known: false, ttlS: 1 },
-    { kind: 'refused', token: 1, reason: 'internal', retryAfterMs: 1 },
     { kind: 'prekeysLeft', left: 1 },
   ]
   const batch = encode({ kind: 'batch', frames: frames.map(encodeMail) })
   return [...frames.map(encodeMail), batch, encode({ kind: 'passWanted' })]
-}
-
-/** Returns the envelope of the first frame, which is a put. */
-function goodEnvelope([put]: readonly Uint8Array[]): Uint8Array {
-  return (put as Uint8Array).slice(-4_096)
 }
 
 describe('random socket messages', () => {
@@ -53,14 +42,12 @@ describe('random socket messages', () => {
     await allows(owner)
     const kept = await contactPut(owner)
     await put(owner, kept)
-    const good = await goodFrames(owner)
-    const known = [kept.envelope, goodEnvelope(good)].map(toBase64url)
+    const good = await goodFrames()
     let frames = 0
-    for (let round = 0; round < 50; round++) {
-      const isOwner = round % 5 === 0
-      const socket = isOwner ? await MailSocket.owner(owner) : await MailSocket.sender(owner)
+    for (let round = 0; round < 12; round++) {
+      const socket = await MailSocket.owner(owner)
       // Below the rate limits of a socket, because this test is about parsing.
-      for (let i = 0; i < (isOwner ? 92 : 7); i++) {
+      for (let i = 0; i < 75; i++) {
         if (random.chance(0.02)) socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
         else
           socket.sendBytes(
@@ -69,10 +56,10 @@ describe('random socket messages', () => {
         frames++
       }
       await socket.settled()
-      if (socket.closed === undefined) socket.close()
-      else expect([isOwner, socket.closed.reason]).toEqual([false, 'flooding'])
+      expect(socket.closed).toBeUndefined()
+      socket.close()
     }
-    expect(frames).toBe(1_200)
+    expect(frames).toBe(900)
     const { drops, storeFailures } = await runInDurableObject(mailboxObject(owner.id), (object) =>
       (object as RelayMailbox).probe(),
     )
@@ -80,24 +67,15 @@ describe('random socket messages', () => {
     expect(drops.malformed).toBeGreaterThan(200)
     expect(drops.unexpected).toBeGreaterThan(60)
     const { messages } = (await asOwner(owner, '/messages')).body
-    // The envelope from before, and perhaps the valid put with another token. No changed envelope was stored.
-    expect(messages[0]?.envelope).toBe(known[0])
-    for (const { envelope } of messages) expect(known).toContain(envelope)
+    expect(messages.map(({ envelope }) => envelope)).toEqual([toBase64url(kept.envelope)])
   })
 
   it('mailbox socket: refuses a message that is too large without decoding it', async () => {
     const owner = await newOwner()
     await allows(owner)
-    const socket = await MailSocket.sender(owner)
-    socket.sendBytes(new Uint8Array(MAILBOX_MESSAGE_BYTES_MAX + 1).fill(MAIL_FRAME.put))
+    const socket = await MailSocket.owner(owner)
+    socket.sendBytes(new Uint8Array(MAILBOX_MESSAGE_BYTES_MAX + 1).fill(MAIL_FRAME.ack))
     expect(await socket.next('refusal')).toMatchObject({ code: 'too-large' })
-    const [small, large] = [
-      await contactPut(owner),
-      await contactPut(owner, { envelope: newEnvelope(262_144) }),
-    ]
-    socket.send({ kind: 'put', token: 5, mailbox: owner.id, ...large })
-    socket.send({ kind: 'put', token: 6, mailbox: owner.id, ...small })
-    expect((await socket.all('stored', 2)).map(({ token }) => token).sort()).toEqual([5, 6])
   })
 })
 

@@ -6,7 +6,6 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { envelopeIn, unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
@@ -26,8 +25,9 @@ export interface MailboxFiles {
 
 interface Row {
   readonly place: number
-  readonly heads: Uint8Array
-  readonly envelopes: Uint8Array
+  readonly id: Uint8Array
+  readonly head: string
+  readonly envelope: Uint8Array
 }
 
 export function readMailboxFiles(objects: string): MailboxFiles {
@@ -52,20 +52,16 @@ function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDis
     const check = database.prepare('PRAGMA integrity_check').all() as { readonly integrity_check: string }[]
     const said = check.map((row) => row.integrity_check).join('; ')
     if (said !== 'ok') faults.push(`${mailbox}: ${said}`)
-    if (database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'lots'").get() === undefined) return
-    const rows = database.prepare('SELECT place, heads, envelopes FROM lots').all()
-    for (const { place, heads: packed, envelopes } of rows as unknown as Row[]) {
-      const heads = unpackHeads(packed)
-      if (heads.reduce((sum, { bytes }) => sum + bytes, 0) !== envelopes.length)
-        faults.push(`${mailbox}: row ${place} has other bytes than its envelopes`)
-      for (const { seq, id, priority, bytes } of heads) {
-        const text = toBase64url(id)
-        const envelope = envelopeIn({ heads, envelopes }, seq) ?? new Uint8Array()
-        const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
-        if (!digest.equals(id)) faults.push(`${mailbox}: envelope ${seq} of row ${place} is not what it says`)
-        if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
-        found.set(text, { mailbox, seq, priority, bytes })
-      }
+    if (database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'envelopes'").get() === undefined) return
+    const rows = database.prepare("SELECT place, id, head, envelope FROM envelopes WHERE head != ''").all()
+    for (const { place, id, head, envelope } of rows as unknown as Row[]) {
+      const { seq, priority, bytes } = JSON.parse(head) as EnvelopeOnDisk
+      const text = toBase64url(id)
+      const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
+      if (!digest.equals(id) || bytes !== envelope.length)
+        faults.push(`${mailbox}: envelope ${seq} of row ${place} is not what it says`)
+      if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
+      found.set(text, { mailbox, seq, priority, bytes })
     }
   } finally {
     database.close()

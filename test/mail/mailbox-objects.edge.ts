@@ -2,7 +2,6 @@
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import { HEAD_BYTES, packHeads, unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
 import type { PeerId } from '../../protocol/core/peer-id.ts'
 import { registryObjectName, registryOf } from '../../protocol/core/registries.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -30,11 +29,11 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
     const names = storage.sql.exec<{ name: string }>("SELECT name FROM sqlite_master WHERE type = 'table'")
     const tables = names.toArray().map(({ name }) => name)
     const count = () =>
-      storage.sql.exec<{ n: number }>('SELECT total(length(heads)) AS n FROM lots').one().n / HEAD_BYTES
+      storage.sql.exec<{ n: number }>("SELECT count(*) AS n FROM envelopes WHERE head != ''").one().n
     return {
       bytes: storage.sql.databaseSize,
       tables: tables.filter((name) => !name.startsWith('_')),
-      envelopes: tables.includes('lots') ? count() : 0,
+      envelopes: tables.includes('envelopes') ? count() : 0,
       alarmMs: await storage.getAlarm(),
     }
   })
@@ -47,12 +46,12 @@ export function letEnd(
   which: (head: EnvelopeHead) => boolean = () => true,
 ): Promise<void> {
   return runInDurableObject(mailboxObject(id, network), (_, { storage }) => {
-    const rows = storage.sql.exec<{ place: number; heads: ArrayBuffer }>('SELECT place, heads FROM lots')
-    for (const { place, heads } of rows.toArray()) {
-      const moved = unpackHeads(new Uint8Array(heads)).map((head) =>
-        which(head) ? { ...head, expiresAtMs: 1_000 } : head,
-      )
-      storage.sql.exec('UPDATE lots SET heads = ? WHERE place = ?', packHeads(moved), place)
-    }
+    const query = "SELECT place, head FROM envelopes WHERE head != ''"
+    for (const { place, head } of storage.sql.exec<{ place: number; head: string }>(query).toArray())
+      if (which(JSON.parse(head)))
+        storage.sql.exec(
+          "UPDATE envelopes SET head = json_set(head, '$.expiresAtMs', 1000) WHERE place = ?",
+          place,
+        )
   })
 }

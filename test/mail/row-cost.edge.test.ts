@@ -13,21 +13,13 @@ import {
   OPENING_ROWS,
   PREKEYS,
   PUBLISHING_ROWS,
-  PUT_TOGETHER,
 } from '../../scripts/cost/usage.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
-import {
-  contactPut,
-  type EnvelopeTerms,
-  idOf,
-  type MailOwner,
-  newOwner,
-  publicationOf,
-} from './participants.ts'
+import { contactPut, idOf, type MailOwner, newOwner, publicationOf } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
 interface Rows {
@@ -72,11 +64,6 @@ async function aged(owner: MailOwner): Promise<void> {
   await asOwner(owner, `/messages/${toBase64url(await idOf(request.envelope))}`, { method: 'DELETE' })
 }
 
-async function putFrames(owner: MailOwner, count: number, terms?: EnvelopeTerms) {
-  const requests = await Promise.all(Array.from({ length: count }, () => contactPut(owner, terms)))
-  return requests.map((request, token) => ({ kind: 'put' as const, token, mailbox: owner.id, ...request }))
-}
-
 describe('mailbox rows: envelopes', () => {
   it('mailbox rows: an envelope writes a row when it is stored and when it is acknowledged, but not when it is delivered', async () => {
     const owner = await opened()
@@ -119,54 +106,6 @@ describe('mailbox rows: envelopes', () => {
       expect(written).toBe(2)
     }
   })
-
-  it('mailbox rows: envelopes that are stored and acknowledged together write two rows in total', async () => {
-    const owner = await opened()
-    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
-    const rows = await meter(owner)
-    sender.sendTogether(await putFrames(owner, PUT_TOGETHER))
-    await sender.all('stored', PUT_TOGETHER)
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1, figures: 0 })
-    const envelopes = await ownerSocket.all('envelope', PUT_TOGETHER)
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0, figures: 0 })
-    ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
-    await ownerSocket.settled()
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0, figures: 0 })
-    expect(await onDisk(owner.id)).toMatchObject({ envelopes: 0 })
-  })
-
-  it('mailbox rows: each envelope that is acknowledged alone writes a row', async () => {
-    const owner = await opened()
-    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
-    const rows = await meter(owner)
-    sender.sendTogether(await putFrames(owner, PUT_TOGETHER))
-    await sender.all('stored', PUT_TOGETHER)
-    const envelopes = await ownerSocket.all('envelope', PUT_TOGETHER)
-    for (const { id } of envelopes) {
-      ownerSocket.send({ kind: 'ack', ids: [id] })
-      await ownerSocket.settled()
-    }
-    const statements = LETTER_ROWS.put + LETTER_ROWS.taken * PUT_TOGETHER
-    expect(await rows()).toEqual({ statements, alarms: 1, figures: 0 })
-  })
-
-  it('mailbox rows: envelopes of several messages can share rows too', async () => {
-    const owner = await opened()
-    const [ownerSocket, sender] = [await MailSocket.owner(owner), await MailSocket.sender(owner)]
-    const rows = await meter(owner)
-    const frames = await putFrames(owner, 48)
-    for (let at = 0; at < 48; at += 12) sender.sendTogether(frames.slice(at, at + 12))
-    await sender.all('stored', 48)
-    const envelopes = await ownerSocket.all('envelope', 48)
-    ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
-    await ownerSocket.settled()
-    const lots = (LETTER_ROWS.put + LETTER_ROWS.taken) * 4
-    const { statements, ...others } = await rows()
-    expect(statements).toBeLessThanOrEqual(lots)
-    expect(statements).toBeGreaterThanOrEqual((lots * 12) / PUT_TOGETHER)
-    // All of them share one alarm.
-    expect(others).toEqual({ alarms: 1, figures: 0 })
-  })
 })
 
 describe('mailbox rows: setup', () => {
@@ -190,12 +129,7 @@ describe('mailbox rows: setup', () => {
     const { bytes: without } = await onDisk(owner.id)
     expect(without).toBeLessThanOrEqual(MAILBOX_BYTES)
     expect(without).toBeGreaterThan(MAILBOX_BYTES * 0.95)
-    const sender = await MailSocket.sender(owner)
-    // One after another. Envelopes that arrive together use less.
-    for (const frame of await putFrames(owner, 100)) {
-      sender.send(frame)
-      await sender.next('stored')
-    }
+    for (let n = 0; n < 100; n++) await put(owner, await contactPut(owner))
     const { bytes, envelopes } = await onDisk(owner.id)
     const each = (bytes - without) / envelopes
     expect(each).toBeLessThanOrEqual(LETTER_BYTES)

@@ -1,9 +1,8 @@
 // A mailbox socket for edge tests, which keeps the received frames in order.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { Writer } from '../../protocol/core/wire/bytes.ts'
 import { decode } from '../../protocol/core/wire/codec.ts'
-import { FRAME, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../protocol/core/wire/frames.ts'
 import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
 import { decodeMail, encodeMail, type HelloFrame, type MailFrame } from '../../protocol/mail/frames.ts'
@@ -61,18 +60,8 @@ export class MailSocket {
     return MailSocket.offering(pathOf(owner), mailSubprotocols(helloOf(hello), text))
   }
 
-  static sender(at: Pick<MailOwner, 'text' | 'network'>): Promise<MailSocket> {
-    return MailSocket.offering(pathOf(at), [SUBPROTOCOL])
-  }
-
   send(...frames: readonly MailFrame[]): void {
     for (const frame of frames) this.sendBytes(encodeMail(frame))
-  }
-
-  sendTogether(frames: readonly MailFrame[]): void {
-    const to = new Writer().u8(FRAME.batch)
-    for (const frame of frames.map(encodeMail)) to.u16(frame.length).bytes(frame)
-    this.sendBytes(to.done())
   }
 
   sendBytes(bytes: Uint8Array | string): void {

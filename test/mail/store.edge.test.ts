@@ -4,7 +4,6 @@ import { runInDurableObject } from 'cloudflare:test'
 import { toSnakeCase } from 'drizzle-orm/casing'
 import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
-import { unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
 import * as schema from '../../durable-objects/mail/schema.ts'
 import {
   MailboxTables,
@@ -13,9 +12,7 @@ import {
 } from '../../durable-objects/mail/sqlite-store.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
 import { equalBytes } from '../../protocol/core/wire/bytes.ts'
-import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
-import { MAILBOX_BATCH_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { seeded } from '../support/seeded-random.ts'
@@ -59,74 +56,12 @@ function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStor
   return { written: sum('rowsWritten'), read: sum('rowsRead') }
 }
 
-/** Returns the sequence numbers of the envelopes in each row. */
-function lotsIn(storage: DurableObjectStorage): readonly (readonly number[])[] {
-  const rows = storage.sql.exec<{ heads: ArrayBuffer }>('SELECT heads FROM lots ORDER BY place').toArray()
-  return rows.map(({ heads }) => unpackHeads(new Uint8Array(heads)).map(({ seq }) => seq))
-}
-
 function isOnDisk(storage: DurableObjectStorage, { id, envelope }: StoredEnvelope): boolean {
-  const found = 'SELECT count(*) AS n FROM lots WHERE instr(heads, ?) OR instr(envelopes, ?)'
+  const found = 'SELECT count(*) AS n FROM envelopes WHERE instr(id, ?) OR instr(envelope, ?)'
   return storage.sql.exec<{ n: number }>(found, id, envelope).one().n > 0
 }
 
 describe('mailbox store: rows', () => {
-  it('mailbox store: writes one row for each batch of envelopes, and one when the batch is deleted', async () => {
-    await inStorage((storage) => {
-      storesOver(storage).owner.open()
-      const envelopes = Array.from({ length: 40 }, (_, at) => storedEnvelopeOf(at + 1))
-      const lots = Math.ceil(40 / MAILBOX_BATCH_ENVELOPES_MAX)
-      const put = rowsOf(storage, (counted) => storesOver(counted).envelopes.insert(envelopes))
-      expect(put.written).toBe(lots)
-      const read = rowsOf(storage, (counted) => {
-        expect([...storesOver(counted).envelopes.heads()].length).toBe(40)
-      })
-      expect(read).toEqual({ written: 0, read: rowsOf(storage, storesOver).read + lots })
-      const taken = rowsOf(storage, (counted) =>
-        storesOver(counted).envelopes.remove(envelopes, NO_MAIL_COUNTS),
-      )
-      expect(taken.written).toBe(lots)
-    })
-  })
-
-  it('mailbox store: a row is no larger than the largest envelope', async () => {
-    await inStorage((storage) => {
-      const sizes = [256, 64, 64, 64, 64, 4, 256, 4, 16, 64, 4].map((kib) => kib * 1_024)
-      const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
-      storesOver(storage).envelopes.insert(envelopes)
-      expect(lotsIn(storage)).toEqual([[1], [2, 3, 4, 5], [6], [7], [8, 9, 10, 11]])
-      for (const { length } of storage.sql.exec<{ length: number }>(
-        'SELECT length(envelopes) AS length FROM lots',
-      ))
-        expect(length).toBeLessThanOrEqual(MAIL_ENVELOPE_BYTES_MAX)
-    })
-  })
-
-  it('mailbox store: deleting envelopes writes one row for each row that contained them', async () => {
-    await inStorage((storage) => {
-      const { envelopes } = storesOver(storage)
-      const all = Array.from({ length: 32 }, (_, at) => storedEnvelopeOf(at + 1))
-      envelopes.insert(all)
-      const takes = (...seqs: readonly number[]) =>
-        rowsOf(storage, (counted) =>
-          storesOver(counted).envelopes.remove(
-            seqs.map((seq) => storedEnvelopeOf(seq)),
-            { ...NO_MAIL_COUNTS, known: seqs[0] as number },
-          ),
-        ).written
-      expect(takes(3)).toBe(1)
-      expect(takes(1, 2, 4, 5, 6, 7, 8, 20)).toBe(2)
-      expect(lotsIn(storage)).toEqual([
-        [9, 10, 11, 12, 13, 14, 15, 16],
-        [17, 18, 19, ...Array.from({ length: 12 }, (_, at) => at + 21)],
-      ])
-      expect(takes(9, 10, 11, 12, 13, 14, 15, 16, 32)).toBe(2)
-      // The counters moved to the row that stays. The other row was deleted.
-      expect(lotsIn(storage).length).toBe(1)
-      expect(storesOver(storage).envelopes.counts()?.known).toBe(9)
-    })
-  })
-
   it('mailbox store: deleted envelopes leave nothing on disk', async () => {
     await inStorage((storage) => {
       const { envelopes } = storesOver(storage)
@@ -137,25 +72,8 @@ describe('mailbox store: rows', () => {
         envelopes.remove([item], NO_MAIL_COUNTS)
         expect(isOnDisk(storage, item)).toBe(false)
       }
-      expect(lotsIn(storage)).toEqual([[2, 3, 5, 6, 7]])
       envelopes.remove(all, NO_MAIL_COUNTS)
       for (const item of all) expect(isOnDisk(storage, item)).toBe(false)
-    })
-  })
-
-  it('mailbox store: reads each row once if envelopes are read in order, even if some are deleted meanwhile', async () => {
-    await inStorage((storage) => {
-      const all = Array.from({ length: 32 }, (_, at) => storedEnvelopeOf(at + 1))
-      storesOver(storage).envelopes.insert(all)
-      const { read } = rowsOf(storage, (counted) => {
-        const { envelopes } = storesOver(counted)
-        for (const item of all) expect(envelopes.envelope(item)).toEqual(item.envelope)
-        envelopes.remove(all.slice(0, 5), NO_MAIL_COUNTS)
-        for (const [at, item] of all.entries())
-          expect(envelopes.envelope(item)).toEqual(at < 5 ? undefined : item.envelope)
-      })
-      // Two rows to find the envelopes, two to read them, and one that is written again.
-      expect(read).toBe(rowsOf(storage, storesOver).read + 2 + 2 + 1)
     })
   })
 
@@ -177,9 +95,9 @@ describe('mailbox store: rows', () => {
         expect([put, ...taken].map(({ written }) => written)).toEqual([lots, ...taken.map(() => 1)])
         expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
-      expect(lotsIn(storage)).toEqual(Array.from({ length: Math.max(...together) }, () => []))
+      expect(storage.sql.exec('SELECT place FROM envelopes').toArray().length).toBe(Math.max(...together))
       const envelopes = storage.sql.exec<{ bytes: number }>(
-        'SELECT total(length(envelopes)) AS bytes FROM lots',
+        'SELECT total(length(envelope)) AS bytes FROM envelopes',
       )
       expect(envelopes.one().bytes).toBe(0)
     })
@@ -205,7 +123,7 @@ describe('mailbox store: rows', () => {
   })
 })
 
-describe('mailbox store: shared rows', () => {
+describe('mailbox store: restarts', () => {
   it('mailbox store: equals the store in memory after random changes and restarts', async () => {
     await inStorage((storage) => {
       const seed = 1

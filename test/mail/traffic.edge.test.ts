@@ -4,7 +4,6 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { unpackHeads } from '../../durable-objects/mail/envelope-batch.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { ORIGIN } from '../support/edge/request.ts'
@@ -45,9 +44,8 @@ const here: Way = {
 
 function idsOnDisk({ id }: MailOwner): Promise<ReadonlySet<string>> {
   return runInDurableObject(mailboxObject(id), (_, { storage }) => {
-    const rows = storage.sql.exec<{ heads: ArrayBuffer }>('SELECT heads FROM lots').toArray()
-    const heads = rows.flatMap((row) => unpackHeads(new Uint8Array(row.heads)))
-    return new Set(heads.map((head) => toBase64url(head.id)))
+    const rows = storage.sql.exec<{ id: ArrayBuffer }>("SELECT id FROM envelopes WHERE head != ''").toArray()
+    return new Set(rows.map((row) => toBase64url(new Uint8Array(row.id))))
   })
 }
 

@@ -3,7 +3,7 @@
 import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
-import { GRANT_HEADER, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
+import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { KIB } from '../../protocol/core/units.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
@@ -20,7 +20,7 @@ import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { AccessRules, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
-import { AUDIENCE_HEADER, HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -85,8 +85,8 @@ const query = mailboxQuery
 
 export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id': {
-    summary: 'Open the socket of a mailbox, as its owner or a sender',
-    access: { ...OWNER, anonymous: (c) => typeof helloOf(c) === 'string' },
+    summary: 'Open the socket of a mailbox, as its owner',
+    access: OWNER,
     priority: 'high',
     path,
     query,
@@ -159,28 +159,20 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 /** Enough for four keys of 43 characters, and the JSON around them. */
 const ACCESS_BODY_BYTES_MAX = KIB
 
-/** Only owners offer a hello. On a closed edge senders use HTTP, where each request shows its access. */
-const helloOf = (c: EdgeContext) => offeredHello(c.req.header('Sec-WebSocket-Protocol'))
-
 async function openMailbox(c: EdgeContext): Promise<Response> {
-  const hello = helloOf(c)
-  if (hello === 'malformed') return refuseUpgrade(c.req.raw, 'bad-request')
-  const isOwner = hello !== 'none'
-  if (isOwner ? hello.version !== WIRE_VERSION : !offersWaypost(c.req.header('Sec-WebSocket-Protocol')))
-    return refuseUpgrade(c.req.raw, 'version-mismatch')
+  const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
+  if (hello === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
+  if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
   const headers = new Headers({
     Upgrade: 'websocket',
-    ...(isOwner && {
-      [HELLO_HEADER]: toBase64url(encodeMail(hello)),
-      [GRANT_HEADER]: toBase64url(c.get('pass').grant),
-    }),
+    [HELLO_HEADER]: toBase64url(encodeMail(hello)),
+    [GRANT_HEADER]: toBase64url(c.get('pass').grant),
     ...leaseHeader(c.get('lease')),
     ...(await addressHeader(c.req.raw, c.env)),
-    [AUDIENCE_HEADER]: toBase64url(await stampAudience(c)),
     // The mailbox does not get the other offered subprotocols, because one of them is the pass.
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   })
-  const stub = await (isOwner ? registerDevice(c) : deviceMailbox(c))
+  const stub = await registerDevice(c)
   if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   return stub.fetch(new Request(c.req.url, { headers }))
 }

@@ -1,7 +1,6 @@
 // Settings of mailboxes, and their defaults.
 
 import type { Rate } from '../../core/rate-limit/token-bucket.ts'
-import { BYTES_BURST, BYTES_PER_SECOND, TOKENS_BURST, TOKENS_PER_SECOND } from '../../core/room/limits.ts'
 import { type Given, integer, readSettings } from '../../core/settings/setting-types.ts'
 import { KIB, MIB } from '../../core/units.ts'
 import * as limits from './limits.ts'
@@ -12,17 +11,10 @@ export interface MailboxRates {
   readonly bytes: Rate
 }
 
-/** Rate limits of one socket. Messages cost as many tokens as in a room. */
-export interface SocketRates {
-  readonly tokens: Rate
-  readonly bytes: Rate
-}
-
 export interface MailboxConfig {
   readonly envelopesMax: number
   readonly bytesMax: number
   readonly rates: Readonly<Record<SenderKind, MailboxRates>>
-  readonly socket: SocketRates
 }
 
 export const MAILBOX_SETTINGS = {
@@ -57,16 +49,6 @@ export const MAILBOX_SETTINGS = {
   MAILBOX_STRANGERS_BYTES_PER_SECOND: integer('the same in bytes, with a burst of 32 seconds', {
     otherwise: limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
     least: KIB,
-    most: 2 ** 30,
-  }),
-  MAILBOX_SOCKET_TOKENS_PER_SECOND: integer('tokens that each socket to a mailbox can spend, as in a room', {
-    otherwise: TOKENS_PER_SECOND,
-    least: 1,
-    most: 1_000_000,
-  }),
-  MAILBOX_SOCKET_BYTES_PER_SECOND: integer('bytes per second that each socket to a mailbox can send', {
-    otherwise: BYTES_PER_SECOND,
-    least: limits.MAILBOX_MESSAGE_BYTES_MAX,
     most: 2 ** 30,
   }),
 }
@@ -109,10 +91,6 @@ export function mailboxConfig(given: MailboxSettings): MailboxConfig {
           limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
         ),
       },
-    },
-    socket: {
-      tokens: rate(settings.MAILBOX_SOCKET_TOKENS_PER_SECOND, TOKENS_BURST, TOKENS_PER_SECOND),
-      bytes: rate(settings.MAILBOX_SOCKET_BYTES_PER_SECOND, BYTES_BURST, BYTES_PER_SECOND),
     },
   }
 }

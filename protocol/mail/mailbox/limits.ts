@@ -3,7 +3,7 @@
 import { KIB, MIB } from '../../core/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_TTL_MS } from '../limits.ts'
 
-/** Bytes of a message on a mailbox socket: the largest envelope, and the other fields of a `put`. Above: `too-large`. */
+/** Bytes of a put, or of a message on a mailbox socket: the largest envelope and its other fields. Above: `too-large`. */
 export const MAILBOX_MESSAGE_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX + KIB
 
 /**
@@ -46,25 +46,6 @@ export const MAILBOX_STRANGERS_PER_SECOND = 1
 export const MAILBOX_STRANGERS_BURST = 50
 export const MAILBOX_STRANGERS_BYTES_PER_SECOND = 64 * KIB
 export const MAILBOX_STRANGERS_BYTES_BURST = 2 * MIB
-
-/**
- * Sockets of senders at one mailbox. An object can hold 32,768 sockets, and the owner must always find a place. Above: `edge-busy`. Senders
- * can still use HTTP.
- */
-export const MAILBOX_SENDERS_MAX = 1_000
-/** Puts whose proofs are being verified. Their envelopes take up to 64 MiB, half the memory of an isolate. Above: `rate-limited`. */
-export const MAILBOX_VERIFYING_MAX = 256
-/** Puts in one transaction. A larger commit would delay reads. */
-export const MAILBOX_SHARED_MAX = 64
-
-/**
- * Envelopes in one row. The platform charges for written rows, and 16 envelopes in a row save 15 of them. But deleting one envelope writes
- * the others again: 15 of the smallest size are 60 KB. This takes 5 to 7 % more CPU time than one row for each envelope. With 64 in a row
- * it took 28 % more.
- */
-export const MAILBOX_BATCH_ENVELOPES_MAX = 16
-/** Bytes of envelopes in one row. This is the size of the largest envelope, so reading a row never costs more than that. */
-export const MAILBOX_BATCH_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX
 
 /** A sender waits this long after `over-quota`. The owner may make room at any time. */
 export const MAILBOX_FULL_RETRY_MS = 60_000
@@ -120,14 +101,6 @@ export const MAILBOX_SOURCE_DRAWS_MAX = 8
 export const MAILBOX_FREE_DRAWS = 16
 /** The mailbox notifies the owner when a draw leaves this many one-time prekeys or fewer. */
 export const MAILBOX_PREKEYS_LOW = 16
-
-/**
- * Frames above the rate limit that a socket can send before it is closed as `flooding`. The allowance refills as fast as in a room. A room
- * counts a batch once. A mailbox counts each frame in it, because it answers each.
- */
-export const MAILBOX_REFUSALS_BURST = 1_000
-/** Invalid frames that use up this allowance, on a socket without a pass. Above: closed as `flooding`. */
-export const MAILBOX_INVALID_FRAMES_MAX = 8
 
 /** An empty mailbox is deleted if its owner was away for this long. Its prekeys expired two months before. */
 export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000

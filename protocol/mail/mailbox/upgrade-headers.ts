@@ -1,6 +1,5 @@
 // How a socket to a mailbox is opened. An owner sends its hello and its pass as subprotocols of the upgrade request. The Worker checks that
-// the pass belongs to the owner. It passes the hello to the object in a header that only the Worker can set. A socket without a hello
-// belongs to a sender. It needs no pass, because each put has its own proof.
+// the pass belongs to the owner. It passes the hello to the object in a header that only the Worker can set.
 
 import { toBase64url } from '../../core/wire/base64url.ts'
 import { fromBase64url } from '../../core/wire/base64url-decoder.ts'
@@ -8,12 +7,10 @@ import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../core/wire/frame-regi
 import { MAIL_SUBPROTOCOL_PREFIX } from '../frame-types.ts'
 import { encodeMail, type HelloFrame, tryDecodeMail } from '../frames.ts'
 
-/** From the Worker to the mailbox: the owner's hello, after the pass was checked. Missing for senders. */
+/** From the Worker to the mailbox: the owner's hello, after the pass was checked. */
 export const HELLO_HEADER = 'x-waypost-hello'
-/** From the Worker to the mailbox: the origin and network that proof of work is made for, as a hash. */
-export const AUDIENCE_HEADER = 'x-waypost-audience'
 
-/** Returns the subprotocols that an owner offers. A sender offers only the first. */
+/** Returns the subprotocols that an owner offers. */
 export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
   return [
     SUBPROTOCOL,
@@ -22,14 +19,13 @@ export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
   ]
 }
 
-/** Returns the hello among the offered subprotocols. Senders offer no hello (`none`). An undecodable hello is `malformed`. */
-export function offeredHello(offered: string | null | undefined): HelloFrame | 'none' | 'malformed' {
+/** Returns the hello among the offered subprotocols. Returns undefined if there is no valid one. */
+export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()
-    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX))
-      return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length)) ?? 'malformed'
+    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
   }
-  return 'none'
+  return undefined
 }
 
 export function helloOf(encoded: string): HelloFrame | undefined {

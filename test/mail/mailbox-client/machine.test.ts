@@ -181,8 +181,6 @@ describe('a message of the mailbox', () => {
     READY,
     { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
     { kind: 'ack', ids: [] },
-    { kind: 'stored', token: 1, known: false, ttlS: 1 },
-    { kind: 'refused', token: 1, reason: 'internal', retryAfterMs: 0 },
   ]
   it.each(never)('mailbox client: drops and counts an unexpected frame: $kind', (frame) => {
     const scene = ownerSocket().says(frame)

@@ -1,21 +1,18 @@
 // Senders that write to mailboxes without end. Each has a few lines, which are a mailbox and a priority. In each line
-// it sends one envelope after another, and repeats it until there is an answer. Half of the senders use HTTP, and half
-// use a socket.
+// it sends one envelope after another, and repeats it until there is an answer.
 
 import { PRIORITIES, type Priority } from '../../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { encodeMail, encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
+import { encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'
-import { heardIn, sleep, type Way, type Wire } from './transport.ts'
+import { sleep, type Way } from './transport.ts'
 
 /** The result of a put. `againInMs`: the mailbox cannot store it now, or the answer is lost. */
 type Answer = { readonly known: boolean } | { readonly againInMs: number } | { readonly refused: string }
 
 interface Putting {
   put(owner: MailOwner, request: PutRequest): Promise<Answer>
-  close(): void
 }
 
 export interface SenderTerms {
@@ -43,8 +40,7 @@ export class Sender {
 
   constructor(terms: SenderTerms) {
     this.#terms = terms
-    const at = terms.owners[terms.number % terms.owners.length] as MailOwner
-    this.#putting = terms.number % 2 === 0 ? overHttp(terms.way) : new OverSocket(terms.way, at)
+    this.#putting = overHttp(terms.way)
     for (let line = 0; line < terms.lines; line++) this.#lines.push(this.#write(line))
   }
 
@@ -52,7 +48,6 @@ export class Sender {
   async stop(): Promise<void> {
     this.#going = false
     await Promise.all(this.#lines)
-    this.#putting.close()
   }
 
   async #write(line: number): Promise<void> {
@@ -120,61 +115,5 @@ function overHttp(way: Way): Putting {
       if (told.status >= 500) return NOBODY_KNOWS
       return verdictOn(body.error?.code ?? `${told.status}`, body.error?.retryAfterMs ?? 0)
     },
-    close() {},
-  }
-}
-
-/** Sends everything over the socket of one mailbox, which forwards envelopes for others. */
-class OverSocket implements Putting {
-  readonly #way: Way
-  readonly #path: string
-  readonly #waiting = new Map<number, (answer: Answer) => void>()
-  #wire: Promise<Wire> | undefined
-  #tokens = 0
-
-  constructor(way: Way, { text, network }: MailOwner) {
-    this.#way = way
-    this.#path = `/v1/mailboxes/${text}?network=${network}`
-  }
-
-  async put(owner: MailOwner, request: PutRequest): Promise<Answer> {
-    this.#wire ??= this.#open()
-    const wire = await this.#wire.catch(() => undefined)
-    if (wire === undefined) {
-      this.#wire = undefined
-      return NOBODY_KNOWS
-    }
-    const token = this.#tokens++
-    return new Promise((resolve) => {
-      this.#waiting.set(token, resolve)
-      wire.send(encodeMail({ kind: 'put', token, mailbox: owner.id, ...request }))
-    })
-  }
-
-  close(): void {
-    this.#wire?.then(
-      (wire) => wire.close(),
-      () => {},
-    )
-  }
-
-  #open(): Promise<Wire> {
-    return this.#way.open(this.#path, [SUBPROTOCOL], {
-      message: (bytes) => {
-        for (const frame of heardIn(bytes)) {
-          if (frame.kind === 'stored') this.#answer(frame.token, { known: frame.known })
-          if (frame.kind === 'refused') this.#answer(frame.token, verdictOn(frame.reason, frame.retryAfterMs))
-        }
-      },
-      closed: () => {
-        this.#wire = undefined
-        for (const token of [...this.#waiting.keys()]) this.#answer(token, NOBODY_KNOWS)
-      },
-    })
-  }
-
-  #answer(token: number, answer: Answer): void {
-    this.#waiting.get(token)?.(answer)
-    this.#waiting.delete(token)
   }
 }

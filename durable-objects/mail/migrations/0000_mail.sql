@@ -1,9 +1,10 @@
-CREATE TABLE `lots` (
+CREATE TABLE `envelopes` (
 	`place` integer PRIMARY KEY NOT NULL,
 	`counted` integer NOT NULL,
-	`heads` blob NOT NULL,
 	`counts` text NOT NULL,
-	`envelopes` blob NOT NULL
+	`id` blob NOT NULL,
+	`head` text NOT NULL,
+	`envelope` blob NOT NULL
 );
 --> statement-breakpoint
 CREATE TABLE `one_time_prekeys` (

@@ -1,0 +1,430 @@
+// The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its sockets here (decision 42).
+//
+// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they say who the Worker admitted, and let us
+// find one socket among thousands. Its *attachment* is the object's own state for it. A socket without an attachment has been removed,
+// and whatever it still sends is ignored, because a hostile client need not answer a close frame.
+//
+// Sockets are restored one at a time, when they are first needed, so waking a large room for one frame stays cheap.
+//
+// Invariant: all open sockets of an object were admitted under the same settings, and have the same attachment version. So after
+// waking it is enough to check the first socket that is restored. If it is stale, all are closed before the object sees any of them.
+// To the object and its clients, that looks like a crash, which they already recover from.
+
+import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
+import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
+import { admissionFingerprint } from '../../protocol/core/crypto/admission/fingerprint.ts'
+import { networkOfRoom } from '../../protocol/core/names.ts'
+import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
+import { FULL, type Rate, take } from '../../protocol/core/rate-limit/token-bucket.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { Admissions } from './admissions.ts'
+import type { Alarm } from './alarm.ts'
+import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
+import type { Refusal } from './feature.ts'
+import { type LeaseSettings, Leases } from './leases.ts'
+import { UnreadBytes } from './unread-bytes.ts'
+import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
+
+export interface SocketSettings extends ProtectionSettings, LeaseSettings, TraceSettings {}
+
+export interface SocketOptions<State> {
+  /** The format of the attachments. Raise it when the format changes, so that sockets from before the deployment are closed. */
+  readonly version: number
+  /** For `send`: the unread bytes that all sockets may have together. */
+  readonly unreadMax?: number
+  /** For `isSilent` and `sweep`: how long a client may go without a ping. */
+  readonly silenceMs?: number
+  /** Makes the state of a socket from its attachment. By default the attachment is the state. */
+  restore?(attachment: unknown, socket: WebSocket): State | undefined
+  /** Called before the object closes a socket, while frames can still be sent to it. It may call `remove` itself. */
+  beforeClose?(state: State, refusal: Refusal): void
+  /** Called once a socket is gone, unless the object called `remove`. */
+  onClose?(socket: WebSocket, state: State, closure: Closure): void
+}
+
+/** `refusal` is set if the object closed the socket, and the other two if the client or the network did. */
+export interface Closure {
+  readonly refusal?: RefusalCode
+  readonly code?: number
+  readonly wasClean?: boolean
+}
+
+export interface Tags extends SocketCaller {
+  readonly version?: number
+  readonly openedAtMs?: number
+  readonly leaseId?: string | undefined
+  readonly [name: string]: string | number | undefined
+}
+
+interface Details {
+  readonly tags: Tags
+  readonly peer: Uint8Array | undefined
+  /** Token buckets are not saved. They are full again after hibernation, which follows ten idle seconds. */
+  readonly paidUntilMs: Map<Rate, number>
+}
+
+export const BUSY: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
+/** The close code of a connection that broke. */
+export const ABNORMAL_CLOSURE = 1006
+const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs']
+const SWEEP_EVERY_MS = 1_000
+
+/** An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse. */
+export class Newcomer {
+  readonly socket: WebSocket
+  readonly headers: Headers
+  readonly caller: SocketCaller
+  readonly lease: Lease | undefined
+  readonly #client: WebSocket
+
+  constructor({ headers, url }: Request) {
+    const pair = new WebSocketPair()
+    this.#client = pair[0]
+    this.socket = pair[1]
+    this.headers = headers
+    this.caller = socketCallerOf(url)
+    this.lease = parseLease(headers.get(LEASE_HEADER))
+  }
+
+  /** Compression is off in wrangler.toml. The platform ignores a header for it here. */
+  response(): Response {
+    const headers = this.headers.has('Sec-WebSocket-Protocol')
+      ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL }
+      : {}
+    return new Response(null, { status: 101, webSocket: this.#client, headers })
+  }
+
+  /** Accepts the socket only to close it, because browsers cannot read the body of a refused upgrade. */
+  refuse({ code, retryAfterMs, detail }: Refusal): void {
+    this.socket.accept()
+    closeWith(this.socket, code, retryAfterMs, detail)
+  }
+}
+
+export class Sockets<State> {
+  readonly admissions: Admissions
+  protected readonly ctx: DurableObjectState
+  protected readonly env: SocketSettings
+  readonly #options: SocketOptions<State>
+  readonly #open = new Map<WebSocket, State>()
+  readonly #details = new WeakMap<WebSocket, Details>()
+  readonly #unread: UnreadBytes
+  /** What admitted the open sockets. It is this object's own fingerprint until the Worker shows another. */
+  #fingerprint: string
+  #isChecked = false
+  #isRestored = false
+  #sweptAtMs = 0
+
+  /** The object's name must begin with its network. */
+  constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
+    const network = networkOfRoom(ctx.id.name ?? '')
+    this.ctx = ctx
+    this.env = env
+    this.#options = options
+    this.#fingerprint = admissionFingerprint(env)
+    this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
+    this.admissions = new Admissions({ ctx, env, network, close: this.closePeer.bind(this) })
+  }
+
+  /** Returns undefined if the socket has been removed. */
+  of(socket: WebSocket): State | undefined {
+    return this.#open.get(socket) ?? this.#restore(socket)
+  }
+
+  get all(): ReadonlyMap<WebSocket, State> {
+    if (!this.#isRestored) {
+      for (const socket of this.held()) this.of(socket)
+      this.#isRestored = true
+    }
+    return this.#open
+  }
+
+  /** True if `all` has nothing left to restore. */
+  get isRestored(): boolean {
+    return this.#isRestored
+  }
+
+  /** False if the sockets came through a Worker with other settings than this object has. They must not be given passes. */
+  get areCurrent(): boolean {
+    return this.#fingerprint === admissionFingerprint(this.env)
+  }
+
+  /** Returns the open sockets that have this tag. */
+  find(name: string, value: string | number): WebSocket[] {
+    return this.held(name, value).filter((socket) => this.of(socket) !== undefined)
+  }
+
+  tagsOf(socket: WebSocket): Tags {
+    return this.#detailsOf(socket).tags
+  }
+
+  /**
+   * Call this before `add`, in the same task. It returns false if the caller's address has too many sockets or unread bytes.
+   *
+   * During a deployment the Worker and an object can have different settings, and neither knows which are newer. Clients that were
+   * admitted under different settings must not meet, so the newcomer's settings win and the other sockets are closed.
+   */
+  admits(caller: SocketCaller): boolean {
+    const { fingerprint = this.#fingerprint, address, peer } = caller
+    const others = this.all
+    if (fingerprint !== this.#fingerprint) {
+      const stale = [...others]
+      // Remove all first, so that none of them hears about the others.
+      for (const [socket] of stale) this.remove(socket, 'edge-changed')
+      for (const [socket, state] of stale) this.#options.onClose?.(socket, state, { refusal: 'edge-changed' })
+      this.#fingerprint = fingerprint
+    }
+    if (this.#unread.isAtAddressLimit(address ?? peer)) return false
+    return address === undefined || this.countFrom(address) < (connectionsMax(this.env) || Infinity)
+  }
+
+  /** Accepts a socket. The platform allows ten tags, and `tags` may use three of them. */
+  add({ socket, caller }: Newcomer, state: State, tags: Tags = {}, attachment: unknown = state): void {
+    const { version } = this.#options
+    const all = { ...caller, fingerprint: this.#fingerprint, version, openedAtMs: Date.now(), ...tags }
+    const given = Object.entries(all).filter(([, value]) => value !== undefined)
+    this.ctx.acceptWebSocket(
+      socket,
+      given.map(([name, value]) => `${name}:${value}`),
+    )
+    socket.serializeAttachment(attachment)
+    this.track(socket, state)
+  }
+
+  /** Writes the state to the attachment, unless the socket has been removed. */
+  save(socket: WebSocket): void {
+    if (this.#open.has(socket)) socket.serializeAttachment(this.#open.get(socket))
+  }
+
+  /** Takes tokens from the socket's bucket for this rate. Returns false if there are too few. */
+  spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
+    const { paidUntilMs } = this.#detailsOf(socket)
+    const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
+    if (paid.ok) paidUntilMs.set(rate, paid.paidUntilMs)
+    return paid.ok
+  }
+
+  /** Like `spend`, but closes a socket that is over its rate, and checks its peer for a ban. Returns false if the socket is closed. */
+  charge(socket: WebSocket, rate: Rate, cost: number): boolean {
+    if (this.of(socket) === undefined) return false
+    if (!this.spend(socket, rate, cost)) return this.exceeded(socket, 'rate-limited')
+    this.noteActive(socket)
+    return true
+  }
+
+  /** Call this when a client sends something. If its peer has been banned, the socket is closed soon afterwards. */
+  noteActive(socket: WebSocket): void {
+    const { peer } = this.#detailsOf(socket)
+    if (peer !== undefined) this.admissions.peerActive(peer)
+  }
+
+  /** Counts something that the client did wrong, which can lead to a ban. */
+  noteDropped(socket: WebSocket, reason: string): void {
+    const { peer } = this.#detailsOf(socket)
+    if (peer !== undefined) this.admissions.dropped(peer, reason)
+  }
+
+  /** Sends a frame, unless too many bytes are unread. Returns false if it was not sent. */
+  send(socket: WebSocket, frame: Uint8Array | string): boolean {
+    return this.maySend(socket, frame.length) && sendTo(socket, frame)
+  }
+
+  maySend(socket: WebSocket, length: number): boolean {
+    if (!this.#open.has(socket)) return false
+    const { address, peer } = this.tagsOf(socket)
+    return (
+      this.#unread.add(socket, address ?? peer, length, Date.now()) || this.exceeded(socket, 'slow-reader')
+    )
+  }
+
+  /** `heardAtMs` is the last sign of life other than a ping. */
+  isSilent(socket: WebSocket, nowMs: number, heardAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
+    const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
+    return (
+      heardAtMs < sinceMs && (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
+    )
+  }
+
+  /** Closes the sockets that have stopped pinging. Objects call this when they are awake anyway, so it needs no timer. */
+  sweep(everyMs = SWEEP_EVERY_MS): void {
+    const nowMs = Date.now()
+    if (nowMs - this.#sweptAtMs < everyMs) return
+    this.#sweptAtMs = nowMs
+    for (const socket of this.all.keys()) if (this.isSilent(socket, nowMs)) this.close(socket, 'vanished')
+  }
+
+  /** Closes a socket, tells the client why, and notifies the object. */
+  close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
+    const state = this.of(socket)
+    if (state === undefined) return
+    this.#options.beforeClose?.(state, { code, retryAfterMs })
+    if (this.remove(socket, code, retryAfterMs)) this.#options.onClose?.(socket, state, { refusal: code })
+  }
+
+  closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
+    for (const socket of this.find('peer', toBase64url(peer))) this.close(socket, code, retryAfterMs)
+  }
+
+  /** Forgets a socket without notifying the object, and closes it if there is a code. Returns false if it was already gone. */
+  remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): boolean {
+    if (!this.#open.delete(socket)) return false
+    this.detach(socket)
+    if (code !== undefined) this.sendClose(socket, code, retryAfterMs)
+    return true
+  }
+
+  /** Call this when the client has closed the socket, or the connection has broken. */
+  closed(socket: WebSocket, code: number, reason: string, wasClean = false): void {
+    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`. It is restored here.
+    const state = this.of(socket)
+    this.remove(socket)
+    answerClose(socket, code, reason)
+    if (state !== undefined) this.#options.onClose?.(socket, state, { code, wasClean })
+  }
+
+  // Subclasses override the rest for the sockets of other libraries.
+
+  protected track(socket: WebSocket, state: State): void {
+    this.#open.set(socket, state)
+  }
+
+  /** Returns what the platform holds, which includes removed sockets whose clients have not answered the close frame. */
+  protected held(name?: string, value?: string | number): WebSocket[] {
+    return this.ctx.getWebSockets(name && `${name}:${value}`)
+  }
+
+  protected countFrom(address: string): number {
+    return this.held('address', address).length
+  }
+
+  protected readTags(socket: WebSocket): Tags {
+    const tags: Record<string, string | number> = {}
+    for (const tag of this.ctx.getTags(socket)) {
+      const at = tag.indexOf(':')
+      const [name, value] = [tag.slice(0, at), tag.slice(at + 1)]
+      tags[name] = NUMERIC_TAGS.includes(name) ? Number(value) : value
+    }
+    return tags
+  }
+
+  protected attachmentOf(socket: WebSocket): unknown {
+    return socket.deserializeAttachment()
+  }
+
+  protected detach(socket: WebSocket): void {
+    socket.serializeAttachment(null)
+  }
+
+  protected sendClose(socket: WebSocket, code: RefusalCode, retryAfterMs?: number): void {
+    closeWith(socket, code, retryAfterMs)
+  }
+
+  protected exceeded(socket: WebSocket, code: RefusalCode): false {
+    this.close(socket, code)
+    return false
+  }
+
+  #restore(socket: WebSocket): State | undefined {
+    const attachment = this.attachmentOf(socket)
+    if (attachment === null) return undefined
+    if (!this.#isChecked && this.#closeIfStale(socket)) return undefined
+    const { restore } = this.#options
+    const state = restore === undefined ? (attachment as State) : restore(attachment, socket)
+    if (state !== undefined) this.#open.set(socket, state)
+    return state
+  }
+
+  #closeIfStale(socket: WebSocket): boolean {
+    const { fingerprint, version } = this.tagsOf(socket)
+    // After finding stale sockets we go on checking, because those with a pending close event are not listed.
+    this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
+    if (this.#isChecked) return false
+    for (const each of new Set([socket, ...this.held()])) {
+      if (this.#open.has(each) || this.attachmentOf(each) === null) continue
+      this.detach(each)
+      this.sendClose(each, 'edge-changed')
+    }
+    return true
+  }
+
+  #detailsOf(socket: WebSocket): Details {
+    let details = this.#details.get(socket)
+    if (details === undefined) {
+      const tags = this.readTags(socket)
+      details = { tags, peer: tags.peer ? fromBase64url(tags.peer) : undefined, paidUntilMs: new Map() }
+      this.#details.set(socket, details)
+    }
+    return details
+  }
+}
+
+/** The sockets of Waypost's own clients, which send Waypost's pings and renew their leases on a closed edge. */
+export class LeasedSockets<State> extends Sockets<State> {
+  readonly leases: Leases
+
+  constructor(ctx: DurableObjectState, env: SocketSettings, alarm: Alarm, options: SocketOptions<State>) {
+    super(ctx, env, options)
+    this.leases = new Leases(ctx, env, alarm)
+    answerKeepAlives(ctx)
+  }
+
+  override add(newcomer: Newcomer, state: State, tags: Tags = {}, attachment: unknown = state): void {
+    const leaseId = newcomer.lease && (tags.leaseId ?? crypto.randomUUID())
+    super.add(newcomer, state, { ...tags, leaseId }, attachment)
+    if (leaseId !== undefined) this.leases.grant(leaseId, newcomer.lease)
+  }
+
+  /** Returns undefined on an open edge. */
+  leaseOf(socket: WebSocket): Lease | undefined {
+    const { leaseId } = this.tagsOf(socket)
+    return leaseId === undefined ? undefined : this.leases.get(leaseId)
+  }
+
+  /** Call this at each alarm. */
+  checkLeases(): void {
+    this.leases.check((id) => {
+      const [socket] = this.find('leaseId', id)
+      return socket && { socket, close: () => this.close(socket, 'lease-ended') }
+    })
+  }
+}
+
+/** The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has admitted the client. */
+export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
+  protected abstract readonly sockets: Pick<LeasedSockets<unknown>, 'closed'> & { readonly leases?: Leases }
+  /** Names the object's spans. The name of the class itself does not survive minification. */
+  protected abstract readonly className: string
+
+  /** Accepts the newcomer, or returns a refusal. To answer in another way, return a response. */
+  protected abstract accept(newcomer: Newcomer): Answer | Promise<Answer>
+
+  override fetch(request: Request): Response | Promise<Response> {
+    return tracedFetch(this.ctx, this.env, this.className, request, () => {
+      const newcomer = new Newcomer(request)
+      const respond = (answer: Answer) => {
+        if (answer instanceof Response) return answer
+        if (answer !== undefined) newcomer.refuse(answer)
+        return newcomer.response()
+      }
+      const answer = this.accept(newcomer)
+      return answer instanceof Promise ? answer.then(respond) : respond(answer)
+    })
+  }
+
+  override webSocketClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void {
+    this.sockets.closed(socket, code, reason, wasClean)
+  }
+
+  override webSocketError(socket: WebSocket): void {
+    this.sockets.closed(socket, ABNORMAL_CLOSURE, '')
+  }
+
+  /** Called by the Worker, after it has checked a client's access again. */
+  renewLease(id: string, lease: Lease): void {
+    this.sockets.leases?.renew(id, lease)
+  }
+}
+
+export type Answer = Response | Refusal | undefined
