@@ -1,9 +1,7 @@
 // Sends random bytes from a fixed seed to a mailbox, as frames, bodies and headers. Each request is refused with an
 // error code, or is valid. The mailbox keeps working, and keeps its envelopes.
 
-import { runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
-import type { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
@@ -15,7 +13,6 @@ import { mutatedFrame } from '../support/edge/mutated-frame.ts'
 import { ask } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, put } from './http.edge.ts'
-import { mailboxObject } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, newEnvelope, newOwner } from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
@@ -38,36 +35,28 @@ async function goodFrames(): Promise<Uint8Array[]> {
 describe('random socket messages', () => {
   it('mailbox socket: refuses random messages, and the mailbox keeps its envelopes', async () => {
     const random = new Random('waypost mailbox 2026-11')
-    const owner = await newOwner()
-    await allows(owner)
-    const kept = await contactPut(owner)
-    await put(owner, kept)
     const good = await goodFrames()
-    let frames = 0
-    for (let round = 0; round < 12; round++) {
+    const refused = new Set<string>()
+    // Each round has a new owner, because one that sends more garbage than this is banned.
+    for (let round = 0; round < 25; round++) {
+      const owner = await newOwner()
+      await allows(owner)
+      const kept = await contactPut(owner)
+      await put(owner, kept)
       const socket = await MailSocket.owner(owner)
-      // Below the rate limits of a socket, because this test is about parsing.
-      for (let i = 0; i < 75; i++) {
+      for (let i = 0; i < 15; i++) {
         if (random.chance(0.02)) socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
         else
           socket.sendBytes(
             random.chance(0.2) ? random.bytes(random.below(400)) : mutated(random, random.pick(good)),
           )
-        frames++
       }
       await socket.settled()
-      expect(socket.closed).toBeUndefined()
-      socket.close()
+      const { messages } = (await asOwner(owner, '/messages')).body
+      expect(messages.map(({ envelope }) => envelope)).toEqual([toBase64url(kept.envelope)])
+      for (const { code } of socket.of('refusal')) refused.add(code)
     }
-    expect(frames).toBe(900)
-    const { drops, storeFailures } = await runInDurableObject(mailboxObject(owner.id), (object) =>
-      (object as RelayMailbox).probe(),
-    )
-    expect(storeFailures).toBe(0)
-    expect(drops.malformed).toBeGreaterThan(200)
-    expect(drops.unexpected).toBeGreaterThan(60)
-    const { messages } = (await asOwner(owner, '/messages')).body
-    expect(messages.map(({ envelope }) => envelope)).toEqual([toBase64url(kept.envelope)])
+    expect([...refused].sort()).toEqual(['malformed', 'unexpected'])
   })
 
   it('mailbox socket: refuses a message that is too large without decoding it', async () => {

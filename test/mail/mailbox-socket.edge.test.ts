@@ -10,6 +10,7 @@ import { encode } from '../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { ask } from '../support/edge/request.ts'
+import { passFor } from '../support/passes.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { letEnd, mailboxObject, onDisk } from './mailbox-objects.edge.ts'
 import {
@@ -173,7 +174,12 @@ describe('mailbox owner', () => {
     ],
     [
       'no hello that is one',
-      (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL, 'waypost.mail.AAAA']),
+      async (owner: MailOwner) =>
+        MailSocket.offering(pathOf(owner), [
+          SUBPROTOCOL,
+          'waypost.mail.AAAA',
+          `waypost.pass.${await passFor(owner.id)}`,
+        ]),
       'bad-request',
     ],
     ['no hello', (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL]), 'pass-malformed'],
