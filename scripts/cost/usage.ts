@@ -23,7 +23,7 @@ export const ALARM_ROWS = 1
 /** Once for each mailbox: its network's registry stores that it exists. Its figures cost no row. */
 export const KNOWN_ROWS = 1
 /** Once for each mailbox: its tables, its owner and its permissions. */
-export const OPENING_ROWS = 13
+export const OPENING_ROWS = 10
 /** The time at which a mailbox counts as abandoned, and its alarm. */
 export const EXPIRY_ROWS = 1 + ALARM_ROWS
 /** One-time prekeys of a publication. Each is a row. */
