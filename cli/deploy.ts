@@ -6,10 +6,21 @@ import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { newSecret } from './dev-vars.ts'
 import type { Project } from './project.ts'
-import { writeWorker } from './worker-config.ts'
+import { readConfig, writeWorker } from './worker-config.ts'
 
-/** Every edge needs these. They must not be in a file. */
-const SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
+/** The figures are those of https://developers.cloudflare.com/durable-objects/platform/pricing/ in December 2026. */
+const LIMITS = `
+What this can cost
+  A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
+  When one of these is used up, the edge fails until 00:00 UTC. A paid account is billed for the excess instead.
+  Waypost limits what clients can store, but Cloudflare counts every request, even one that Waypost refuses.
+  Only Cloudflare's own controls can limit that:
+    Spending limits, on a paid account     https://developers.cloudflare.com/workers/platform/spend-management/
+                                           https://developers.cloudflare.com/durable-objects/platform/spend-management/
+    Rate limiting rules, on your domain    https://developers.cloudflare.com/waf/rate-limiting-rules/
+  Spending limits do not cover stored data, or messages on open WebSockets. Rate limiting rules do not cover workers.dev.`
+
+const say = (text: string) => void process.stdout.write(`${text}\n`)
 
 /** Without a `folder`, Vite builds the site. `dryRun` builds and checks everything, and uploads nothing. */
 export async function deploy(project: Project, folder: string | undefined, dryRun: boolean): Promise<void> {
@@ -18,28 +29,27 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
   const config = worker === undefined ? [] : ['--config', worker.path]
   const assets = project.hasWorker && folder !== undefined ? ['--assets', folder] : []
   const options = [...config, ...assets]
+  await warnOfInvocationLogs(project, worker?.path ?? project.wranglerConfig)
   if (dryRun) {
     run(project, ['deploy', ...options, '--dry-run'])
     if (worker === undefined) return
     const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
-    return void process.stdout.write(
-      `\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}\n`,
-    )
+    return say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
   }
   requireLogin(project)
-  const secrets = missingSecrets(project, config, worker?.name)
-  if (Object.keys(secrets).length === 0) return run(project, ['deploy', ...options])
-  const file = join(project.ownFolder('deploy'), 'secrets.json')
-  writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
-  try {
-    run(project, ['deploy', ...options, '--secrets-file', file])
-  } finally {
-    rmSync(file, { force: true })
+  const known = knownSecrets(project, config)
+  const commandToSet = (secret: string) =>
+    `npx wrangler secret put ${secret}${worker === undefined ? '' : ` --name ${worker.name}`}`
+  const secrets = {
+    PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
+    ADMIN_TOKEN: known.includes('ADMIN_TOKEN') ? undefined : newAdminToken(commandToSet('ADMIN_TOKEN')),
   }
-  const { ADMIN_TOKEN: token } = secrets
-  if (token !== undefined)
-    process.stdout.write(
-      `\nYour admin token is ${token}\nKeep it: it is shown only now. It opens the page Administration of the dashboard.\n`,
+  upload(project, options, secrets)
+  say(LIMITS)
+  if (!known.includes('TOKEN_SECRET'))
+    say(
+      '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
+        `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}`,
     )
 }
 
@@ -51,29 +61,65 @@ async function buildPage(project: Project): Promise<string | undefined> {
   return project.builtFolder('build')
 }
 
+async function warnOfInvocationLogs(project: Project, config: string | undefined): Promise<void> {
+  const { enabled, logs } = (await readConfig(project, config)).observability ?? {}
+  if ((logs?.enabled ?? enabled) && logs?.invocation_logs !== false)
+    say(
+      "Warning: Cloudflare's invocation logs are on, and will record your users' access tokens and passes.\n" +
+        'Set observability.logs.invocation_logs to false in your wrangler configuration.\n',
+    )
+}
+
 function requireLogin(project: Project): void {
   if (wrangler(project, ['whoami', '--json'], 'pipe').status === 0) return
   throw new CommandError(
     'You are not logged in to Cloudflare.',
-    'Run `npx wrangler login`, or set CLOUDFLARE_API_TOKEN. A free account is enough.',
+    'Run `npx wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account.',
   )
 }
 
-function missingSecrets(project: Project, config: readonly string[], name?: string): Record<string, string> {
+/** Returns the names of the Worker's secrets. It never guesses, because new secrets would replace those that are in use. */
+function knownSecrets(project: Project, config: readonly string[]): readonly string[] {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
-  const isFirstDeploy = status !== 0 && /Worker .* not found/.test(stderr)
-  // New secrets would replace those of a Worker that only could not be asked.
-  if (status !== 0 && !isFirstDeploy)
-    throw new CommandError(`Cloudflare does not say which secrets are set.\n${stderr}`, 'Try again later.')
-  const known = isFirstDeploy ? [] : (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
-  if (!known.includes('TOKEN_SECRET'))
-    process.stdout.write(
-      'Without the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms.\n' +
-        `To close it: npx wrangler secret put TOKEN_SECRET${name === undefined ? '' : ` --name ${name}`}\n`,
+  if (status === 0) return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
+  if (/Worker .* not found/.test(stderr)) return []
+  // wrangler cannot ask which account to use while we read its output.
+  if (stderr.includes('More than one account'))
+    throw new CommandError(
+      `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,
+      'Choose one: put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
     )
-  return Object.fromEntries(
-    SECRETS.filter((name) => !known.includes(name)).map((name) => [name, newSecret()]),
+  throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
+}
+
+/** Prints the token before the upload, because a deploy can still fail after it has stored the secrets. */
+function newAdminToken(commandToSet: string): string | undefined {
+  if (process.env.CI)
+    return void say(
+      `Administration is off: a new admin token would end up in the log of this CI run. Deploy once from your own machine, or run: ${commandToSet}\n`,
+    )
+  const token = newSecret()
+  say(
+    `Your admin token is ${token}\nSave it now, because it is shown only once. It opens the dashboard's Administration page.\n` +
+      `If this deploy fails before the upload, the next one prints another token. To replace a lost token: ${commandToSet}\n`,
   )
+  return token
+}
+
+/** The secrets go up together with the code, so the edge never runs without them. */
+function upload(
+  project: Project,
+  options: readonly string[],
+  secrets: Record<string, string | undefined>,
+): void {
+  if (!Object.values(secrets).some(Boolean)) return run(project, ['deploy', ...options])
+  const file = join(project.ownFolder('deploy'), 'secrets.json')
+  writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
+  try {
+    run(project, ['deploy', ...options, '--secrets-file', file])
+  } finally {
+    rmSync(file, { force: true })
+  }
 }
 
 function run(project: Project, args: readonly string[]): void {

@@ -14,7 +14,10 @@ import { prepareSite } from './site.ts'
 interface Settings {
   readonly compatibility_flags?: readonly string[]
   readonly vars?: Readonly<Record<string, unknown>>
-  readonly observability?: { readonly logs?: object }
+  readonly observability?: {
+    readonly enabled?: boolean
+    readonly logs?: { readonly enabled?: boolean; readonly invocation_logs?: boolean }
+  }
   readonly exports?: Readonly<Record<string, { readonly state?: string }>>
   readonly assets?: { readonly run_worker_first?: boolean | readonly string[] }
 }
@@ -88,18 +91,22 @@ export default ${handler}
 `
 }
 
-/** Reads the application's wrangler configuration, which has no `main`. */
-async function readSettings(project: Project): Promise<Settings> {
-  const { wranglerConfig: config } = project
+/** Reads a wrangler configuration as it is written, without wrangler's defaults. */
+export async function readConfig(project: Project, config: string | undefined): Promise<Settings> {
   if (config === undefined) return {}
   const wrangler = await import(pathToFileURL(project.resolve('wrangler')).href)
-  let settings: Settings
   try {
-    settings = wrangler.experimental_readRawConfig({ config }).rawConfig
+    return wrangler.experimental_readRawConfig({ config }).rawConfig
   } catch (error) {
     const { message, location } = error as Error & { readonly location?: { readonly line: number } }
     throw new CommandError(`${config} is invalid: ${message}`, location ? `See line ${location.line}.` : '')
   }
+}
+
+/** Reads and checks the application's wrangler configuration, which has no `main`. */
+async function readSettings(project: Project): Promise<Settings> {
+  const { wranglerConfig: config } = project
+  const settings = await readConfig(project, config)
   // To disable a feature that was deployed, the application marks its class as deleted.
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
   const key = addsClass

@@ -1,7 +1,11 @@
 // The form for entering and forgetting the admin token.
 
 import { announce, make, setText } from '../dom.ts'
-import { adminToken } from '../edge/admin-token.ts'
+import { adminToken, HAS_OWN_ORIGIN } from '../edge/admin-token.ts'
+
+const SHARED_ORIGIN =
+  'This page shares its origin with your site, so it forgets the token when you reload it. If the site loads scripts that you do not control, ' +
+  'open the dashboard on another hostname of this Worker.'
 
 export class TokenForm {
   readonly element: HTMLElement
@@ -33,17 +37,19 @@ export class TokenForm {
           make('button', { type: 'submit', class: 'primary' }, 'Use it'),
         ),
       ),
-      make(
-        'label',
-        { class: 'check' },
-        this.#keep,
-        make(
-          'span',
-          {},
-          'Keep it in this tab ',
-          make('small', {}, 'until the tab is closed; otherwise until it is reloaded'),
-        ),
-      ),
+      HAS_OWN_ORIGIN
+        ? make(
+            'label',
+            { class: 'check' },
+            this.#keep,
+            make(
+              'span',
+              {},
+              'Keep it in this tab ',
+              make('small', {}, 'until the tab is closed; otherwise until it is reloaded'),
+            ),
+          )
+        : make('p', { class: 'empty' }, SHARED_ORIGIN),
     )
     this.#form.addEventListener('submit', (event) => {
       event.preventDefault()

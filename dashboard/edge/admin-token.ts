@@ -3,6 +3,9 @@
 
 const KEPT_AS = 'waypost-admin-token'
 
+/** Below a path such as /edge/, the dashboard shares its origin with a site, and every script of that site can read sessionStorage. */
+export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
+
 let current: string | undefined = kept()
 const listeners: (() => void)[] = []
 
@@ -19,7 +22,7 @@ export const adminToken = {
   use(token: string, keep: boolean): void {
     current = token
     forgetKept()
-    if (keep) keepInTab(token)
+    if (keep && HAS_OWN_ORIGIN) keepInTab(token)
     for (const listener of listeners) listener()
   },
 
@@ -38,7 +41,7 @@ export const adminToken = {
 
 function kept(): string | undefined {
   try {
-    return sessionStorage.getItem(KEPT_AS) ?? undefined
+    return (HAS_OWN_ORIGIN && sessionStorage.getItem(KEPT_AS)) || undefined
   } catch {
     return undefined
   }

@@ -17,8 +17,8 @@ export default {
     // This demo has no login. A real server takes the user from its session, never from the URL.
     const userId = searchParams.get('user') ?? 'guest'
     const readOnly = HOSTS.includes(userId) ? [] : ['stage']
-    return new Response(
-      await createToken(env.TOKEN_SECRET, { userId, rooms: ['stage', 'applause'], readOnly }),
-    )
+    // Without `rights`, every guest could also store mail and DHT records on your account.
+    const access = { userId, rooms: ['stage', 'applause'], readOnly, rights: ['join', 'send'] }
+    return new Response(await createToken(env.TOKEN_SECRET, access))
   },
 }

@@ -17,6 +17,7 @@ export default {
     // This demo has no login. A real server takes the user from its session, never from the URL.
     const userId = searchParams.get('user') ?? 'ada'
     const rooms = [RED_TEAM.includes(userId) ? 'team-red' : 'team-blue']
-    return new Response(await createToken(env.TOKEN_SECRET, { userId, rooms }))
+    // Without `rights`, every user could also store mail and DHT records on your account.
+    return new Response(await createToken(env.TOKEN_SECRET, { userId, rooms, rights: ['join', 'send'] }))
   },
 }

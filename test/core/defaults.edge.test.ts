@@ -56,3 +56,15 @@ it('FEATURES: disables exactly the routes of the optional features that it does 
 it('FEATURES: a misspelt name is a configuration error', async () => {
   expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
 })
+
+it('NETWORK_VIEW: an open local edge shows its peers to local pages, but not to pages from the internet', async () => {
+  const statusOf = async (edge: string, Origin: string) => {
+    const settings = { NETWORK_VIEW: 'open', ADMIN_TOKEN: 'A'.repeat(43), EDGE_ORIGINS: 'https://edge.org' }
+    return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status
+  }
+  expect(await statusOf('http://localhost:8787', 'http://localhost:5173')).toBe(200)
+  expect(await statusOf('http://localhost:8787', 'http://192.168.1.7:5173')).toBe(200)
+  expect(await statusOf('http://localhost:8787', 'https://stranger.org')).toBe(401)
+  expect(await statusOf('http://localhost:8787', 'null')).toBe(401)
+  expect(await statusOf('https://edge.org', 'https://stranger.org')).toBe(200)
+})

@@ -158,7 +158,8 @@ describe('all responses', () => {
       expect(headers.get('X-Frame-Options')).toBe('DENY')
       expect(headers.get('Referrer-Policy')).toBe('no-referrer')
       expect(headers.get('Cross-Origin-Resource-Policy')).toBe('cross-origin')
-      expect(headers.get('Strict-Transport-Security')).toMatch(/max-age=\d{7,}/)
+      // The edge often shares its host with a site, whose policy this header would replace.
+      expect(headers.get('Strict-Transport-Security')).toBeNull()
     },
   )
 

@@ -48,6 +48,16 @@ export class ExampleApp {
     return (await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })).stdout
   }
 
+  /** Runs a command of `waypost` with only these environment variables. Resolves to all its output, also if it fails. */
+  runWith(variables: object, ...args: string[]): Promise<{ readonly ok: boolean; readonly output: string }> {
+    const options = { cwd: this.folder, env: { PATH: process.env.PATH, HOME: this.folder, ...variables } }
+    return new Promise((resolve) =>
+      execFile(process.execPath, [CLI, ...args], options, (error, stdout, stderr) =>
+        resolve({ ok: error === null, output: stdout + stderr }),
+      ),
+    )
+  }
+
   /** Runs `waypost dev`. Resolves when it has printed the address of the app. */
   async dev(...args: string[]): Promise<{ readonly url: string; stop(): Promise<unknown> }> {
     const all = [CLI, 'dev', ...args, '--port', `${await freePort()}`]

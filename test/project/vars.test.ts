@@ -65,8 +65,8 @@ describe('the vars of a configuration file', () => {
   })
 
   it('npm run deploy: stops if a setting is invalid', { tags: ['slow'] }, () => {
-    expect((JSON.parse(read('package.json')) as { scripts: { deploy: string } }).scripts.deploy).toBe(
-      'node scripts/check-settings.ts && wrangler deploy',
+    expect((JSON.parse(read('package.json')) as { scripts: { deploy: string } }).scripts.deploy).toMatch(
+      /^node scripts\/check-settings.ts && /,
     )
     const folder = mkdtempSync(join(tmpdir(), 'waypost-toml-'))
     try {

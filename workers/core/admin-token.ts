@@ -7,6 +7,7 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'
+import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
 import { refuse } from './refusal.ts'
 
 const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
@@ -37,4 +38,9 @@ export async function isAdminToken(c: EdgeContext, shown: string): Promise<boole
   if (wanted === undefined) return false
   const [is, should] = await Promise.all([sha256(utf8(shown)), sha256(utf8(wanted))])
   return equalMacs(is, should)
+}
+
+/** True if the caller may see peers and rooms without the admin token. A development edge is open, but not to every site that its developer visits. */
+export function isViewOpen(c: EdgeContext): boolean {
+  return c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)
 }

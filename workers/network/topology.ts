@@ -6,7 +6,7 @@ import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/network/limit
 import { idAt, NATIVE, regionName, unpackLink } from '../../protocol/network/room-summary.ts'
 import { mergeTopologies, type TopologyPart } from '../../protocol/network/topology.ts'
 import { blacklistOf, Listing } from '../blacklist/index.ts'
-import { refuseUnlessAdmin } from '../core/admin-token.ts'
+import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import {
@@ -35,7 +35,7 @@ only totals, as in GET /network/health. A wrong token is refused.`
 
 /** Returns true if the caller may see single peers. Even without ids, their times of joining would identify them. */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
-  if (c.get('settings').NETWORK_VIEW === 'open') return true
+  if (isViewOpen(c)) return true
   if (c.req.header('Authorization') === undefined) return false
   return (await refuseUnlessAdmin(c)) ?? true
 }

@@ -5,7 +5,7 @@
 // it may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application
 // refused cannot cause any write. What an open socket may do travels to its object in the lease.
 
-import { refuseUnlessAdmin } from '../admin-token.ts'
+import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
 import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
@@ -18,7 +18,7 @@ import { admitCompatClient } from './compat-clients.ts'
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
   if (access === 'public') return undefined
-  if (access === 'viewer' && c.get('settings').NETWORK_VIEW === 'open') return undefined
+  if (access === 'viewer' && isViewOpen(c)) return undefined
   if (access === 'viewer' || access === 'admin') return refuseUnlessAdmin(c)
   const refusal =
     'compatRoom' in access

@@ -24,5 +24,15 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
   // Cloudflare routes only the Worker's own hostnames to it. Bare workerd names no data centre.
   // wrangler invents one, but serves HTTP.
   const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
-  return isRouted || PRIVATE_HOSTS.some((pattern) => pattern.test(hostname))
+  return isRouted || isLocalHost(hostname)
+}
+
+const isLocalHost = (hostname: string) =>
+  [LOOPBACK, ...PRIVATE_HOSTS].some((pattern) => pattern.test(hostname))
+
+/** True if a page from the internet, or one that hides its origin, calls an edge on the developer's machine or network. */
+export function isPublicPageAtLocalEdge({ url, headers }: Request): boolean {
+  const origin = headers.get('Origin')
+  if (origin === null || !isLocalHost(new URL(url).hostname)) return false
+  return !isLocalHost(URL.parse(origin)?.hostname ?? '')
 }

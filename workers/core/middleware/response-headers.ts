@@ -10,11 +10,11 @@ import type { EdgeContext } from '../feature.ts'
 import { isUpgrade } from '../refusal.ts'
 import { allowedOrigin } from './request-filter.ts'
 
+/** Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and ours would replace the site's own. */
 const SECURITY_HEADERS: Readonly<Record<string, string>> = {
   'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
   'Cross-Origin-Resource-Policy': 'cross-origin',
   'Referrer-Policy': 'no-referrer',
-  'Strict-Transport-Security': 'max-age=15552000; includeSubDomains',
   'X-Content-Type-Options': 'nosniff',
   'X-Frame-Options': 'DENY',
 }

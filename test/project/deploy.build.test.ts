@@ -1,0 +1,87 @@
+// `npx waypost deploy` with the real wrangler against a stand-in for Cloudflare's API, and what the uploaded Worker contains.
+
+// @module-tag slow
+
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { ExampleApp } from '../examples/example-app.ts'
+import { CloudflareApi, type Upload } from './cloudflare-api.ts'
+import { readJson } from './repository-files.ts'
+
+/** Text from the code of each optional feature, which survives minification. */
+const TRACES = {
+  agreement: 'AGREEMENT_PASSWORD_ROOMS',
+  ipfs: 'application/vnd.ipfs.ipns-record',
+  parties: 'x-partykit-props',
+  peerjs: 'PeerJS server of Waypost',
+  private: '/v1/private/hops',
+  tracker: 'info_hash',
+  'y-webrtc': 'signaling socket of a y-webrtc client',
+  'y-websocket': 'Yjs was already imported',
+}
+const featuresIn = ({ script }: Upload) =>
+  Object.entries(TRACES).flatMap(([name, trace]) => (script.includes(trace) ? [name] : []))
+
+/** An application without a page, so that it deploys the edge alone. */
+async function setUp(api: CloudflareApi) {
+  const app = new ExampleApp('chat')
+  onTestFinished(() => app.remove())
+  rmSync(join(app.folder, 'index.html'))
+  const variables = await api.listen()
+  return { app, deploy: (more = {}) => app.runWith({ ...variables, ...more }, 'deploy') }
+}
+
+it('deploy: shows the admin token although it fails after the upload, and the next deploy keeps the secrets', async () => {
+  using api = new CloudflareApi()
+  const { app, deploy } = await setUp(api)
+  app.write('wrangler.toml', 'routes = [{ pattern = "app.example.test", custom_domain = true }]\n')
+  api.refused = /\/domains\/records/
+  const failed = await deploy()
+  expect(failed).toMatchObject({ ok: false, output: expect.stringContaining('The stand-in refuses this') })
+  const secrets = { ...api.secrets }
+  expect(Object.keys(secrets).sort()).toEqual(['ADMIN_TOKEN', 'PASS_SECRET'])
+  expect(failed.output).toContain(`Your admin token is ${secrets.ADMIN_TOKEN}`)
+  expect(failed.output).not.toContain(secrets.PASS_SECRET)
+
+  api.refused = undefined
+  const features = Object.keys(TRACES).join()
+  app.write('wrangler.toml', `[vars]\nFEATURES = "${features}"\n[observability]\nenabled = true\n`)
+  const { ok, output } = await deploy()
+  expect(ok, output).toBe(true)
+  expect(api.secrets).toEqual(secrets)
+  for (const text of ['spend-management', 'rate-limiting-rules', 'this edge is open'])
+    expect(output).toContain(text)
+
+  const [plain, full] = api.uploads as [Upload, Upload]
+  expect(featuresIn(plain)).toEqual([])
+  expect(plain.classes).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
+  expect(featuresIn(full)).toEqual(Object.keys(TRACES))
+  expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
+  for (const { observability } of api.uploads)
+    expect(observability).toMatchObject({
+      enabled: true,
+      head_sampling_rate: 1,
+      redact_query_string: true,
+      logs: { invocation_logs: false },
+    })
+})
+
+it('deploy: asks which of two accounts to use, and creates no admin token in CI', async () => {
+  using api = new CloudflareApi()
+  const work = { id: 'b'.repeat(32), name: 'Work' }
+  api.accounts.push(work)
+  const { app, deploy } = await setUp(api)
+  const undecided = await deploy()
+  expect(undecided.ok).toBe(false)
+  for (const text of ['several Cloudflare accounts', 'Work', work.id, 'account_id = '])
+    expect(undecided.output).toContain(text)
+  expect(api.uploads).toEqual([])
+
+  app.write('wrangler.toml', `account_id = "${work.id}"\n[vars]\nFEATURES = "peerjs"\n`)
+  const { ok, output } = await deploy({ CI: 'true' })
+  expect(ok, output).toBe(true)
+  expect(output).toContain('npx wrangler secret put ADMIN_TOKEN --name chat')
+  expect(Object.keys(api.secrets)).toEqual(['PASS_SECRET'])
+  expect(api.uploads.map((upload) => [upload.account, featuresIn(upload)])).toEqual([[work.id, ['peerjs']]])
+})
