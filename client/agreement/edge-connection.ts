@@ -2,7 +2,8 @@
 
 import { decodeEdgeFrame, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/errors.ts'
+import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import type { EdgeDirectory } from '../core/edge/edge-access.ts'
 import { SocketRunner } from '../core/edge/socket-runner.ts'
 import { roomErrorOf } from '../core/room/room-error.ts'
@@ -26,6 +27,13 @@ export function edgeConnection(
     sockets: (give) => edges.keepRoomSocket(path, room, give),
     offer: (pass) => edges.joinOffer(pass),
     received: (bytes) => {
+      // After reconnecting, we would only send the refused proposal again.
+      if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
+        socket.close()
+        return listener.ended(
+          new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
+        )
+      }
       const frame = tryDecode(bytes)
       if (frame === undefined) return
       if (!Array.isArray(frame)) socket.accepted(frame.pass)

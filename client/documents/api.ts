@@ -40,6 +40,7 @@ export interface SharedDocument extends Closable {
 /** docs/guides/documents.md says what to do about each. */
 export type DocumentProblem =
   | 'over-quota'
+  | 'quota'
   | 'newer-schema'
   | 'removed'
   | 'storage-failed'

@@ -71,6 +71,7 @@ export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' |
 const RESTART_MS = 1_000
 const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
   'over-quota': 'over-quota',
+  quota: 'quota',
   'not-allowed': 'read-only',
 }
 
@@ -240,6 +241,7 @@ export class LogSync {
     await this.#uploadRoster(connection, page.version)
     const entry = await membership.join()
     const result = entry && (await connection.append(entry))
+    if (result === 'quota') throw new SyncFailure(result)
     if (result !== 'stale') this.#isGuest = false
     if (result !== 'stale' && result !== 'ok') membership.invitation = undefined
     connection.send(this.readFrame)
@@ -263,7 +265,8 @@ export class LogSync {
     for (const entry of this.#options.membership.roster.entries.slice(version)) {
       const result = await connection.append(entry)
       if (result === 'stale') return
-      if (result !== 'ok') throw new SyncFailure(result === 'over-quota' ? result : 'refused')
+      if (result !== 'ok')
+        throw new SyncFailure(result === 'over-quota' || result === 'quota' ? result : 'refused')
     }
   }
 
@@ -287,8 +290,9 @@ export class LogSync {
     const append = (entry: LogEntry) => connection.append(entry, undefined, device.position.seq + 1)
     const isChange = (result?: RequestResult) => result === 'ok' || result === 'stale'
     const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
-    if (due !== undefined && isChange(await append(due))) return true
-    if (due?.kind === 'join') membership.invitation = undefined
+    const dueResult = due && (await append(due))
+    if (isChange(dueResult)) return true
+    if (due?.kind === 'join' && dueResult !== 'quota') membership.invitation = undefined
     for (const task of this.rosterTasks) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
@@ -323,7 +327,7 @@ export class LogSync {
   }
 
   #pause(problem: DocumentProblem | undefined, refusal?: Refusal): void {
-    this.#readProblem = problem
+    this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
     this.refusal = refusal
     this.#disconnect()
     if (refusal?.isPermanent) for (const { reject } of this.rosterTasks) reject(refusal.error)
@@ -349,6 +353,8 @@ function problemOf(error: unknown): DocumentProblem | undefined {
 }
 
 function refusalOf(result: RequestResult): WaypostError {
+  if (result === 'quota')
+    return new WaypostError(result, 'the edge cannot store the change of members, because a quota is used up')
   return result === 'over-quota'
     ? new WaypostError('too-large', 'the document is full', { hint: 'Raise DOCUMENT_BYTES_MAX at the edge.' })
     : new WaypostError('not-allowed', 'the edge refused the change of members')

@@ -63,6 +63,8 @@ export class MailboxAccess {
       const answer = await this.#draw(api, to)
       if (answer.kind === 'refused') {
         if (answer.reason === 'no-such-mailbox') continue
+        if (answer.reason === 'quota')
+          return new WaypostError('quota', 'the edge gives no prekeys, because a quota is used up')
         return 'unreachable'
       }
       this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: nowMs() })

@@ -28,7 +28,7 @@ export type PrekeysAnswer =
     }
   | {
       readonly kind: 'refused'
-      readonly reason: 'no-such-mailbox' | 'unreachable'
+      readonly reason: 'no-such-mailbox' | 'quota' | 'unreachable'
       readonly retryAfterMs: number
     }
 
@@ -96,7 +96,8 @@ export class MailboxApi {
         challenge,
         stampNeeded: answer.body.stampNeeded === true,
       }
-    const reason = errorOf(answer).code === 'no-such-mailbox' ? 'no-such-mailbox' : 'unreachable'
+    const { code } = errorOf(answer)
+    const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'
     return { kind: 'refused', reason, retryAfterMs: retryAfterOf(answer) }
   }
 

@@ -57,6 +57,7 @@ const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = 
   timeout: ['timeout', 'the message expired (`ttlMs`) before the peer or its mailbox could be reached'],
   'no-mailbox': ['peer-unreachable', 'the peer is in no room with this client, and has no mailbox'],
   full: ['mailbox-full', "the peer's mailbox is full for messages of this priority"],
+  quota: ['quota', 'the edge cannot store the message, because a quota is used up'],
   refused: ['not-allowed', "the peer's mailbox refuses messages of this client"],
   broken: ['storage-failed', 'the message could not be stored on this device'],
 }

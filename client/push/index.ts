@@ -85,6 +85,7 @@ async function ask(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<
     // A proxy may answer with a page instead of JSON. Then the error names the status.
     const { code, message = `status ${response.status}` } =
       (await response.json().catch(() => undefined))?.error ?? {}
+    if (code === 'quota') throw new WaypostError(code, message)
     if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {
       const isFinal = (response.status < 500 && response.status !== 429) || code === 'push-off'
       throw new WaypostError(isFinal ? 'not-allowed' : 'edge-unreachable', `${edge.url.origin}: ${message}`)

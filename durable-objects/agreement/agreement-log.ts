@@ -1,5 +1,6 @@
 // One object for each agreement. It holds the sockets for stored-log.ts, and passes bans on to the room.
 
+import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { encodeWelcome, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
 import {
@@ -20,6 +21,9 @@ import {
 } from '../../protocol/agreement/settings.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
+import { Budget, type Payer, payerIn } from '../../protocol/core/budget/budget.ts'
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/names.ts'
 import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
@@ -44,7 +48,11 @@ import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
 import { type Peers, StoredLog } from './stored-log.ts'
 
-interface LogSettings extends Given<typeof AGREEMENT_SETTINGS>, LeaseSettings, ProtectionSettings {
+interface LogSettings
+  extends Given<typeof AGREEMENT_SETTINGS>,
+    LeaseSettings,
+    ProtectionSettings,
+    BookkeeperEnv {
   readonly ROOMS: {
     getByName(name: string): { callFeature(feature: string, changes: BanChanges): Promise<void> }
   }
@@ -52,6 +60,7 @@ interface LogSettings extends Given<typeof AGREEMENT_SETTINGS>, LeaseSettings, P
 
 interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
+  readonly payer: Payer
   /** Sockets with one source share a limit for unread bytes: the address, or else the peer. */
   readonly source: string
   readonly leaseId: string
@@ -79,6 +88,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   })
   /** These leave when their task ends. So the room enforces a ban before its members learn of it. */
   readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
+  readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
   #queue: Promise<unknown> = Promise.resolve()
 
@@ -96,7 +106,8 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     return this.#sockets.size
   }
 
-  override fetch({ headers }: Request): Promise<Response> {
+  override async fetch({ headers }: Request): Promise<Response> {
+    if (!StoredLog.exists(this.ctx.storage.kv)) await this.#budget.pay(payerIn(headers), NEW_AGREEMENT_COST)
     return this.#inTurn(async (log) => {
       const { 0: client, 1: socket } = new WebSocketPair()
       const { pass, ...caller } = JSON.parse(headers.get(CALLER_HEADER) ?? '') as Caller
@@ -104,6 +115,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
       const attachment = {
         ...caller,
         userId: userIdOf(lease),
+        payer: payerIn(headers),
         source: tags[0] ?? caller.peer,
         leaseId: crypto.randomUUID(),
         openedAtMs: Date.now(),
@@ -131,7 +143,10 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     if (typeof message === 'string') return void this.#remove(socket, 'malformed')
     if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX) return void this.#remove(socket, 'too-large')
     if (!this.#charge(socket, AGREEMENT_FRAME_COST + message.byteLength)) return
-    return this.#inTurn((log) => this.#receive(log, socket, new Uint8Array(message)))
+    return this.#inTurn((log) => this.#receive(log, socket, new Uint8Array(message))).catch((error) => {
+      if (quotaProblemOf(error) === undefined) throw error
+      this.#remove(socket, 'quota')
+    })
   }
 
   override webSocketClose(socket: WebSocket, code: number, reason: string): void {
@@ -187,6 +202,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     this.#log = await StoredLog.open({
       kv: this.ctx.storage.kv,
       name: this.#name,
+      budget: this.#budget,
       bytesMax: this.#settings.AGREEMENT_BYTES_MAX,
       send: (frame, to) => this.#broadcasts.push([frame, to]),
       decided: (vertex) => this.#decided(vertex),
@@ -198,11 +214,11 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   }
 
   async #receive(log: StoredLog, socket: WebSocket, bytes: Uint8Array): Promise<void> {
-    const { peer, leaseId = '' } = this.#sockets.get(socket) ?? {}
+    const { peer, payer, leaseId = '' } = this.#sockets.get(socket) ?? {}
     if (peer === undefined) return
     if (log.ledger === undefined) {
       if ((this.#leases.get(leaseId)?.denied ?? 0) & DENIED.send) return this.#remove(socket, 'not-allowed')
-      if (!(await log.found(peer, bytes))) return this.#remove(socket, 'malformed')
+      if (!(await log.found(peer, bytes, payer))) return this.#remove(socket, 'malformed')
       for (const each of this.#sockets.keys()) this.#welcome(each, log, '')
       return
     }
@@ -210,7 +226,7 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     if (isSync(bytes) && this.#outbox.isBusy(socket))
       return this.#outbox.retry(socket, () => this.#inTurn((again) => this.#receive(again, socket, bytes)))
     const number = log.ledger.number
-    const answer = await log.receive(peer, bytes)
+    const answer = await log.receive(peer, bytes, payer)
     if (answer === undefined) return this.#remove(socket, 'malformed')
     if (answer.length > 0 && this.#charge(socket, answer.length)) this.#outbox.add(answer, [socket])
     if (log.ledger.number > number) await this.#sendBans()

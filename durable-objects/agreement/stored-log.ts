@@ -1,6 +1,7 @@
 // Runs the edge's machine of one agreement on the storage of its object, and signs with the edge's key.
 // The platform holds back messages until earlier writes are on disk. So a decision that a client receives is stored.
 
+import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
   checkMessage,
   isSignedFor,
@@ -19,6 +20,7 @@ import {
   type OfferRecord,
 } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
+import type { Budget, Payer } from '../../protocol/core/budget/budget.ts'
 import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
@@ -35,6 +37,7 @@ export interface LogOwner {
   /** The network and the room. */
   readonly name: string
   readonly bytesMax: number
+  readonly budget: Budget
   /** Without `to`, the frame is for all peers. */
   send(frame: Uint8Array, to?: Peers): void
   decided(vertex: Vertex): void
@@ -63,6 +66,10 @@ export class StoredLog {
   /** One copy of the stored lock serves all members that ask for it. */
   #lockFrame: Uint8Array | undefined
 
+  static exists(kv: SyncKvStorage): boolean {
+    return kv.get('seed') !== undefined
+  }
+
   static async open(owner: LogOwner): Promise<StoredLog> {
     const stored = owner.kv.get<Uint8Array>('seed')
     const seed = stored ?? crypto.getRandomValues(new Uint8Array(SIZES.signatureSeed))
@@ -85,13 +92,14 @@ export class StoredLog {
   }
 
   /** Takes the first founding vertex that a peer sends. Resolves to false if the bytes are not a valid one of that peer. */
-  async found(peer: string, bytes: Uint8Array): Promise<boolean> {
+  async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
     if (message?.kind !== 'proposal') return false
     const { vertex } = message
     if (vertex.key !== 'founding' || vertex.proposer !== peer || (vertex.value as string[])[0] !== this.edge)
       return false
     if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex))) return false
+    await this.#owner.budget.pay(payer, costOfFounding(bytes.length))
     this.#owner.kv.put('founding', vertex)
     await this.#load()
     return true
@@ -146,7 +154,7 @@ export class StoredLog {
   }
 
   /** Resolves to the frame for the sender, which may be empty. Resolves to undefined if its frame is malformed or forged. Calls must not overlap. */
-  async receive(from: string, bytes: Uint8Array): Promise<Uint8Array | undefined> {
+  async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
     if (typeof message === 'string') return message === 'other-number' ? NO_ANSWER : undefined
     if (message.kind === 'sync') {
@@ -158,7 +166,12 @@ export class StoredLog {
       )
     }
     if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_ANSWER
+    const { budget } = this.#owner
+    const cost = costOfMessage(message, bytes.length, (this.ledger as Ledger).epoch)
+    if (cost !== undefined) await budget.pay(payer, cost)
     const effects = await this.#give(from, message)
+    if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store')))
+      budget.refund(payer, cost)
     if (!effects.some(({ kind }) => kind === 'sendLock')) return NO_ANSWER
     this.#lockFrame ??= encodeBatch([this.#owner.kv.get<Uint8Array>('lock') as Uint8Array])
     return this.#lockFrame

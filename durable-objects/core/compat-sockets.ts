@@ -66,6 +66,10 @@ export class CompatSockets<Saved> {
     return new Response(null, { status: 101, webSocket: client })
   }
 
+  clientOf(socket: WebSocket): CompatClient {
+    return this.#open.get(socket) ?? {}
+  }
+
   savedOf(socket: WebSocket): Saved | undefined {
     return this.#open.get(socket)?.saved
   }

@@ -2,6 +2,9 @@
 // The platform holds back messages until earlier writes are on disk. So an entry that a client receives is stored.
 
 import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
+import { Budget, type Payer, payerIn } from '../../protocol/core/budget/budget.ts'
+import { KEPT_DAYS_MAX } from '../../protocol/core/budget/limits.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { randomU32 } from '../../protocol/core/machine-interface.ts'
@@ -39,13 +42,14 @@ import {
 } from '../core/websocket.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 
-interface LogSettings extends LeaseSettings, ProtectionSettings {
+interface LogSettings extends LeaseSettings, ProtectionSettings, BookkeeperEnv {
   readonly DOCUMENT_BYTES_MAX?: string | number
   readonly DOCUMENT_CHECKPOINT_ENTRIES?: string | number
   readonly DOCUMENT_IDLE_MS?: string | number
 }
 
 interface Attachment extends SocketRecord {
+  readonly payer: Payer
   readonly leaseId: string
   readonly openedAtMs: number
   /** Not saved after each frame, because the bucket is full again before the object can sleep. */
@@ -63,6 +67,7 @@ export class DocumentLog extends EdgeObject<LogSettings> {
   readonly #alarm = new Alarm(this.ctx, true)
   readonly #leases = new Leases(this.ctx, this.env, this.#alarm)
   readonly #unread = new UnreadBytes(this.ctx, DOCUMENT_UNREAD_MAX)
+  readonly #budget = new Budget(this.env, Date.now)
   #server = this.#load()
   /** Whether the last caller had no lease. Only an open edge deletes idle documents. */
   #isOpenEdge: boolean | undefined
@@ -82,10 +87,6 @@ export class DocumentLog extends EdgeObject<LogSettings> {
   /** Answers GET /health. */
   probe(): number {
     return this.#server.log.head.seq
-  }
-
-  isNew(): boolean {
-    return this.#server.log.roster.version === 0
   }
 
   /** Answers POST /v1/documents/sync. Resolves to false if a `read` with this payload would bring nothing. */
@@ -113,6 +114,7 @@ export class DocumentLog extends EdgeObject<LogSettings> {
     const record = {
       id: bytesIn(DOCUMENT_HEADERS.id),
       address: randomU32(Math.random),
+      payer: payerIn(headers),
       leaseId: crypto.randomUUID(),
       openedAtMs: Date.now(),
       paidUntilMs: FULL,
@@ -234,6 +236,8 @@ export class DocumentLog extends EdgeObject<LogSettings> {
       },
       save: () => void (this.#clients.has(socket) && socket.serializeAttachment(record)),
       close: (refusal) => this.#remove(socket, refusal),
+      pay: (amount) => this.#budget.pay(record.payer, { ...amount, keptDays: KEPT_DAYS_MAX }),
+      release: (bytes) => this.ctx.waitUntil(this.#budget.release(record.payer, bytes)),
     }
   }
 

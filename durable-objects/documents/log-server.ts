@@ -1,6 +1,8 @@
 // The edge's side of one document: serves the log, checks new entries, and relays live frames.
 // It knows no platform, so the simulator runs it too.
 
+import { type Amount, NOTHING } from '../../protocol/core/budget/machine.ts'
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { equalBytes, Reader, WireError } from '../../protocol/core/wire/bytes.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -21,6 +23,7 @@ import {
   CHUNK_BYTES,
   INVITATION_LIFETIME_MS,
   LIVE_BYTES_MAX,
+  NEW_DOCUMENT_COST,
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
@@ -46,6 +49,10 @@ export interface LogClient {
   send(frame: Uint8Array): void
   save(): void
   close(refusal: RefusalCode): void
+  /** Pays for a write from the client's storage budget, or rejects. */
+  pay?(amount: Amount): Promise<void>
+  /** Tells the storage budget that a checkpoint has replaced this many bytes. */
+  release?(bytes: number): void
 }
 
 export interface LogServerOptions {
@@ -119,7 +126,7 @@ export class LogServer {
       case 'read':
         return this.#read(client, parseRead(payload))
       case 'append':
-        return answer(await this.#append(client, payload, number))
+        return answer(await this.#append(client, payload, number).catch(asQuotaResult))
       case 'upload':
         return answer(this.#upload(client, number, payload))
       case 'download': {
@@ -206,6 +213,7 @@ export class LogServer {
     }
     const isLarge = entry.kind === 'largeEdit'
     if (isLarge && !(await this.#isBlobOf(entry, parts))) return 'needs-blob'
+    await client.pay?.(costOf(entry, isLarge ? parts : []))
     const news = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
     log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [])
     for (const other of this.clients) if (other.record.isCurrent) other.send(news)
@@ -237,6 +245,7 @@ export class LogServer {
     const isOptional = kind === 'create' || kind === 'invite'
     if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
+    await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
     log.changeRoster(entry, change, nowMs())
     this.#pausedUntilMs = 0
     for (const other of this.clients) {
@@ -260,12 +269,16 @@ export class LogServer {
     if (blobOf(vote).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) return 'over-quota'
     const first = this.#ballot.confirmedBy(vote, this.#memberOf(client) as RosterSlot, this.#options.nowMs())
     if (first === undefined) {
+      await client.pay?.(costOf(vote, []))
       const isAgreed = this.#ballot.add(client.record, vote)
       client.save()
       return isAgreed ? 'ok' : 'differs'
     }
     if (!(await this.#isBlobOf(vote, parts))) return 'needs-blob'
+    await client.pay?.(costOf(vote, parts))
+    const replacedBytes = this.log.bytes + blobOf(vote).length
     this.log.compact(position.seq, [first, vote], parts)
+    client.release?.(replacedBytes - this.log.bytes)
     this.#ballot.close()
     this.#announceChange()
     return 'ok'
@@ -355,4 +368,15 @@ export class LogServer {
     if (slot?.invitation === undefined) return false
     return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
   }
+}
+
+/** An entry and each part of its blob take one row, which a checkpoint or the expiry deletes later. */
+function costOf(entry: LogEntry, parts: readonly Uint8Array[], extra: Amount = NOTHING): Amount {
+  const bytes = [entry.content, entry.signature, ...parts].reduce((sum, { length }) => sum + length, 0)
+  return { rows: 2 * (1 + parts.length) + extra.rows, bytes: bytes + extra.bytes }
+}
+
+function asQuotaResult(error: unknown): RequestResult {
+  if (quotaProblemOf(error) === undefined) throw error
+  return 'quota'
 }

@@ -1,5 +1,6 @@
 // Decides when a document of an open edge is deleted, so that the documents of strangers do not pile up.
 
+import { KEPT_DAYS_MAX } from '../../protocol/core/budget/limits.ts'
 import { IDLE_DAYS } from '../../protocol/y-websocket/limits.ts'
 
 export interface ExpirySettings {
@@ -19,6 +20,15 @@ export class Expiry {
     this.#settings = settings
   }
 
+  /** How long the storage budget counts what is written now. */
+  keptDays(expires: boolean): number {
+    return (expires && this.#idleDays) || KEPT_DAYS_MAX
+  }
+
+  get #idleDays(): number {
+    return IDLE_DAYS.read('Y_WEBSOCKET_IDLE_DAYS', this.#settings.Y_WEBSOCKET_IDLE_DAYS)
+  }
+
   start(): void {
     if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) this.#recordUse()
   }
@@ -30,7 +40,7 @@ export class Expiry {
   /** Call it at the alarm. It reads the setting each time, so a longer time also protects stored documents. */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
-    const days = IDLE_DAYS.read('Y_WEBSOCKET_IDLE_DAYS', this.#settings.Y_WEBSOCKET_IDLE_DAYS)
+    const days = this.#idleDays
     if (usedAtMs === undefined || days === 0) return false
     // The last client may have left up to a day after the recorded use.
     const dueAtMs = usedAtMs + (days + 1) * DAY_MS

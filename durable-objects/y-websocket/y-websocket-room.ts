@@ -1,6 +1,10 @@
 // One document and its y-websocket clients. The platform holds back outgoing frames until earlier
 // writes are durable, so a crash loses no update that a client has received.
 
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
+import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
+import { type Amount, NOTHING, plus } from '../../protocol/core/budget/machine.ts'
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import type { ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { type AwarenessClock, AwarenessTable } from '../../protocol/y-websocket/awareness.ts'
 import {
@@ -10,7 +14,12 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../protocol/y-websocket/frames.ts'
-import { EXPIRES_HEADER, Y_WEBSOCKET_LIMITS } from '../../protocol/y-websocket/limits.ts'
+import {
+  NEW_DOCUMENT_COST,
+  WAITING_BYTES_MAX,
+  WRITE_INTERVAL_MS,
+  Y_WEBSOCKET_LIMITS,
+} from '../../protocol/y-websocket/limits.ts'
 import { CompatSockets } from '../core/compat-sockets.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { deleteEverything } from '../core/storage-events.ts'
@@ -19,10 +28,27 @@ import { StoredYDoc } from './stored-y-doc.ts'
 
 /** y-websocket does not reconnect after a code from 4400 to 4499. */
 const CLOSE_DOCUMENT_FULL = 4413
+const CLOSE_QUOTA = 4429
 
-export class YWebsocketRoom extends EdgeObject<ProtectionSettings & ExpirySettings> {
+/** The updates of one socket that wait for the next write. They are stored even if the socket closes meanwhile. */
+interface Waiting {
+  readonly payer: Payer
+  readonly expires: boolean
+  readonly updates: Uint8Array[]
+  /** A gap in a difference means that the client lacks those edits too, so only a live update makes the room ask for more. */
+  hasLiveUpdate: boolean
+}
+
+type Settings = ProtectionSettings & ExpirySettings & BookkeeperEnv
+
+export class YWebsocketRoom extends EdgeObject<Settings> {
   #document = new StoredYDoc(this.ctx.storage)
   readonly #expiry = new Expiry(this.ctx.storage, this.env)
+  readonly #budget = new Budget(this.env, Date.now)
+  readonly #waiting = new Map<WebSocket, Waiting>()
+  #waitingBytes = 0
+  /** Runs for `WRITE_INTERVAL_MS` after each write. */
+  #pause: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
   readonly #sockets = new CompatSockets<readonly AwarenessClock[]>(
     this.ctx,
@@ -35,16 +61,17 @@ export class YWebsocketRoom extends EdgeObject<ProtectionSettings & ExpirySettin
     },
   )
 
-  constructor(ctx: DurableObjectState, env: ProtectionSettings) {
+  constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     for (const socket of this.#sockets.all)
       this.#awareness.restore(socket, this.#sockets.savedOf(socket) ?? [])
   }
 
   override fetch(request: Request): Response {
-    if (request.headers.has(EXPIRES_HEADER)) this.#expiry.start()
-    else this.#expiry.cancel()
     return this.#sockets.accept(request, (socket) => {
+      // Only the sockets of a closed edge have an end. Opening an empty document must write nothing.
+      if (this.#sockets.clientOf(socket).untilMs !== undefined) this.#expiry.cancel()
+      else if (!this.#document.isEmpty) this.#expiry.start()
       this.#requestDifference(socket)
       this.#sendAwareness(socket)
       for (const other of this.#awareness.socketsToQuery()) this.#sockets.send(other, AWARENESS_QUERY)
@@ -53,6 +80,9 @@ export class YWebsocketRoom extends EdgeObject<ProtectionSettings & ExpirySettin
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
+    // A client would reconnect after the usual refusal, and send the same update again.
+    if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
+      return this.#sockets.close(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     if (!this.#sockets.charge(socket, bytes.length)) return
     const frame = parseYjsFrame(bytes)
     if (frame === undefined) this.#sockets.refuse(socket, 'malformed')
@@ -76,24 +106,56 @@ export class YWebsocketRoom extends EdgeObject<ProtectionSettings & ExpirySettin
     await deleteEverything(this.ctx.storage)
   }
 
-  isNew(): boolean {
-    return this.ctx.getWebSockets().length === 0 && this.#document.isEmpty
-  }
-
   probe(): { readonly sockets: number } {
     return { sockets: this.#sockets.all.length }
   }
 
   #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
-    const applied = this.#document.apply(update)
-    if (applied === 'malformed') this.#sockets.refuse(socket, applied)
-    else if (applied === 'too-large') this.#sockets.close(socket, CLOSE_DOCUMENT_FULL, applied)
-    else {
-      // The sender gets the change too, because Yjs may have removed redundant formatting.
-      if (applied.change !== undefined) this.#broadcast(syncFrame('update', applied.change))
-      // A gap in a difference means that the client lacks those edits too.
-      if (applied.hasGap && kind === 'update') this.#requestDifference(socket)
+    const { payer, untilMs } = this.#sockets.clientOf(socket)
+    const waiting = this.#waiting.get(socket) ?? {
+      payer,
+      expires: untilMs === undefined,
+      updates: [],
+      hasLiveUpdate: false,
     }
+    waiting.updates.push(update)
+    waiting.hasLiveUpdate ||= kind === 'update'
+    this.#waiting.set(socket, waiting)
+    this.#waitingBytes += update.length
+    if (this.#pause === null || this.#waitingBytes > WAITING_BYTES_MAX) this.#writeWaiting()
+  }
+
+  #writeWaiting(): void {
+    clearTimeout(this.#pause)
+    this.#pause = null
+    if (this.#waiting.size === 0) return
+    // While a payment is awaited, the document holds a change that is not stored, which no other event may see.
+    void this.ctx.blockConcurrencyWhile(async () => {
+      for (const [socket, waiting] of this.#waiting)
+        await this.#write(socket, waiting).catch((error) => {
+          const quota = quotaProblemOf(error)
+          if (quota === undefined) throw error
+          this.#sockets.close(socket, CLOSE_QUOTA, `quota ${quota}`)
+        })
+      this.#waiting.clear()
+      this.#waitingBytes = 0
+      this.#pause = setTimeout(() => this.#writeWaiting(), WRITE_INTERVAL_MS)
+    })
+  }
+
+  async #write(socket: WebSocket, { payer, expires, updates, hasLiveUpdate }: Waiting): Promise<void> {
+    const opening = this.#document.isEmpty ? NEW_DOCUMENT_COST : NOTHING
+    const keptDays = this.#expiry.keptDays(expires)
+    const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), keptDays })
+    const applied = await this.#document.apply(updates, pay)
+    if (applied === 'malformed') return this.#sockets.refuse(socket, applied)
+    if (applied === 'too-large') return this.#sockets.close(socket, CLOSE_DOCUMENT_FULL, applied)
+    if (applied.change !== undefined) {
+      if (expires && opening !== NOTHING) this.#expiry.start()
+      // The sender gets the change too, because Yjs may have removed redundant formatting.
+      this.#broadcast(syncFrame('update', applied.change))
+    }
+    if (applied.hasGap && hasLiveUpdate) this.#requestDifference(socket)
   }
 
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {

@@ -41,6 +41,8 @@ export const RESULTS = [
   'not-allowed',
   /** The vote is stored, but another vote names another checkpoint. */
   'differs',
+  /** A storage budget of the edge is used up. */
+  'quota',
 ] as const
 export type RequestResult = (typeof RESULTS)[number]
 

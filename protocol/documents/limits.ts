@@ -19,6 +19,9 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
   { otherwise: 180 * DAY_MS, least: 0, most: 3_650 * DAY_MS },
 )
 
+/** Besides its first entry, a new document writes its tables, an expiry with its alarm, and an entry in the list of backups. */
+export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
+
 /** Members and unused invitations. A new key costs 1.2 kB for each. Above: `invite` rejects. */
 export const DOCUMENT_MEMBERS_MAX = 256
 /** Invitations of a document in all its life, so that 16 bits can number its roster. Above: `invite` rejects. */

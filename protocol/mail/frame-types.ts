@@ -32,6 +32,7 @@ export const MAIL_REFUSAL = {
   blocked: 8, // the owner accepts no mail from strangers
   'no-such-mailbox': 9, // the owner never opened this mailbox
   internal: 10, // an error in the mailbox; try again
+  quota: 11, // a storage budget of the edge, or a limit of its plan, is used up
 } as const
 
 export type MailRefusal = keyof typeof MAIL_REFUSAL

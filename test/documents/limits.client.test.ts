@@ -1,4 +1,4 @@
-// Storage limits of an open edge: the rate of new documents, and the expiry of idle ones.
+// The expiry of idle documents on an open edge, and the ids that name documents.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/features/feature-registry.ts'
@@ -13,10 +13,9 @@ import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { accessOf, body, rawSocket, saved, shows, synced } from './helpers.ts'
 
-const vars = { RATE_LOCAL: 'on', RATE_CONNECTIONS: 0 }
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ...vars, DOCUMENT_IDLE_MS: 1_000 } })
+  edge = await LocalEdge.start({ vars: { DOCUMENT_IDLE_MS: 1_000 } })
 })
 afterAll(() => edge.stop())
 
@@ -56,17 +55,4 @@ it('document log: verifies entries against the id of the document, however the U
   socket.send(documentFrame('append', 0, encodeLogEntry(entry)))
   await expect.poll(() => frames('result').map(({ number }) => RESULTS[number])).toEqual(['not-allowed'])
   socket.close()
-})
-
-it('open edge: limits the new documents of an address, and opens stored ones', async () => {
-  // On a busy machine, the first edge can delete the stored document while this test runs.
-  await edge.stop()
-  edge = await LocalEdge.start({ vars })
-  const stored = await openDocument(await openClient(edge.url), 'stored')
-  await synced(stored)
-  const visits = await Promise.all(Array.from({ length: 110 }, (_, i) => visit(new Uint8Array(32).fill(i))))
-  const reasons = visits.map(({ reason }) => reason)
-  expect(reasons.filter((reason) => reason === 'unexpected').length).toBeGreaterThan(90)
-  expect(reasons).toContainEqual(expect.stringMatching(/^rate-limited/))
-  expect((await visit(parseLink(stored.link)?.id as Uint8Array)).reason).toBe('unexpected')
 })

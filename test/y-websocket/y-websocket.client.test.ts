@@ -58,17 +58,17 @@ it('y-websocket: a kill loses no edit that was passed on, and offline edits merg
   for (const { text } of [alice, bob]) await expect.poll(() => text.toString()).toBe(`a${before}b`)
 })
 
-it('y-websocket: a document of 20 MB survives a kill, and an update beyond the limit is refused', {
+it('y-websocket: a document of 4 MB survives a kill, and an update beyond the limit is refused', {
   tags: ['slow'],
 }, async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
-  const content = '0123456789'.repeat(2_000_000)
+  const content = '0123456789'.repeat(400_000)
   const received = new Promise((resolve) => bob.doc.once('update', resolve))
   alice.text.insert(0, content)
   await received
   bob.provider.disconnect()
-  alice.text.insert(0, 'x'.repeat(10_000_000))
+  alice.text.insert(0, 'x'.repeat(1_500_000))
   expect(await alice.closed).toBe('too-large')
   expect(alice.provider.shouldConnect).toBe(false)
   await edge.restart({})
@@ -125,25 +125,6 @@ it('y-websocket: a closed edge needs a token for the room', async () => {
   expect(await open('ours').closed).toMatch(/^not-allowed/)
   expect(await open('theirs', { token }).closed).toMatch(/^not-allowed/)
   expect(await open('ours', { token }).synced).toBe(true)
-})
-
-it('y-websocket: an open edge limits the new documents of an address', async () => {
-  const limited = await LocalEdge.start({ vars: { RATE_LOCAL: 'on', RATE_CONNECTIONS: 0 } })
-  onTestFinished(() => limited.stop())
-  const doc = new Doc()
-  doc.getText().insert(0, 'a')
-  const write = (room: number) => {
-    const socket = new WebSocket(`ws://127.0.0.1:${limited.port}/compat/y-websocket/${room}`)
-    socket.onopen = () => {
-      socket.send(syncFrame('update', encodeStateAsUpdate(doc)))
-      socket.send(new Uint8Array())
-    }
-    return new Promise((resolve) => socket.addEventListener('close', ({ reason }) => resolve(reason)))
-  }
-  await write(0)
-  const reasons = await Promise.all(Array.from({ length: 110 }, (_, i) => write(i + 1)))
-  expect(reasons).toContainEqual(expect.stringMatching(/^rate-limited/))
-  expect(await write(0)).toBe('malformed')
 })
 
 it('y-websocket: a forged awareness clock does not lock its victim out', async () => {

@@ -3,7 +3,7 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { Doc } from 'yjs'
+import { applyUpdate, Doc } from 'yjs'
 import { createToken } from '../../client/token.ts'
 import {
   AWARENESS_QUERY,
@@ -26,7 +26,7 @@ async function open(room: string) {
   const frames = () => client.frames.map((data) => parseYjsFrame(new Uint8Array(data as ArrayBuffer)))
   const count = (kind: string) => frames().filter((frame) => frame?.kind === kind).length
   const entries = () => frames().flatMap((frame) => (frame?.kind === 'awareness' ? frame.entries : []))
-  return { ...client, count, entries }
+  return { ...client, frames, count, entries }
 }
 
 function keystrokes(count: number): readonly Uint8Array[] {
@@ -56,14 +56,26 @@ it('y-websocket: after hibernation a new client gets the awareness states, and a
   await expect.poll(carol.entries).toEqual([entry, { ...entry, state: null }])
 })
 
-it('y-websocket: an update adds one row, and compaction replaces the first 501', async () => {
+it('y-websocket: a burst of updates takes a few writes, and small changes share a row', async () => {
   const alice = await open('rows')
+  const copy = new Doc()
   for (const frame of keystrokes(510)) alice.socket.send(frame)
-  await expect.poll(() => alice.count('update'), { timeout: 50_000 }).toBe(510)
+  await expect
+    .poll(() => {
+      for (const frame of alice.frames()) if (frame?.kind === 'update') applyUpdate(copy, frame.bytes)
+      return copy.getText().length
+    })
+    .toBe(510)
+  expect(alice.count('update')).toBeLessThan(100)
   const rows = await runInDurableObject(objectOf('rows'), (_, { storage }) =>
     storage.sql.exec('SELECT id FROM updates').toArray(),
   )
-  expect(rows).toHaveLength(10)
+  expect(rows.length).toBeLessThanOrEqual(2)
+})
+
+it('y-websocket: opening an empty document stores nothing', async () => {
+  await open('empty')
+  expect(await runInDurableObject(objectOf('empty'), (_, { storage }) => [...storage.kv.list()])).toEqual([])
 })
 
 it('y-websocket: an update with a gap makes the room request the missing edits', async () => {

@@ -13,6 +13,7 @@ import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
+import { payerHeader } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader, addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
@@ -96,6 +97,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
     [CALLER_HEADER]: JSON.stringify(caller),
     ...leaseHeader(c.get('lease')),
     ...(await addressHeader(request, c.env)),
+    ...(await payerHeader(c)),
   }
   return log.fetch(new Request(c.req.url, { headers }))
 }

@@ -16,15 +16,15 @@ import {
   SYNC_DOCUMENTS_MAX,
 } from '../../protocol/documents/limits.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
+import { payerHeader } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressHeader } from '../core/middleware/client-address.ts'
-import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { bytes, described, flag, json, list, networkName, text } from '../core/schema.ts'
 
-interface LogStub extends RoomStub, DocumentStub {
+interface LogStub extends RoomStub {
   hasNews(read: Uint8Array, isOpenEdge: boolean): Promise<boolean>
 }
 
@@ -90,14 +90,13 @@ async function openLog(c: EdgeContext): Promise<Response> {
     .map((each) => each.trim())
     .find((each) => each.startsWith(READ_SUBPROTOCOL_PREFIX))
   if (read === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
-  const waitMs = await newDocumentWaitMs(c, logOf(c))
-  if (waitMs > 0) return refuseUpgrade(c.req.raw, 'rate-limited', waitMs)
   const headers = {
     Upgrade: 'websocket',
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
     ...leaseHeader(c.get('lease')),
     ...(await addressHeader(c.req.raw, c.env)),
+    ...(await payerHeader(c)),
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   }
   return logOf(c).fetch(new Request(c.req.url, { headers }))

@@ -129,6 +129,7 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   ],
   blocked: [403, 'the owner accepts envelopes only from contacts; send proof of an access key'],
   'no-such-mailbox': [404, 'this mailbox does not exist; its owner must open it first'],
+  quota: [429, 'a quota of the edge is used up'],
   internal: [500, 'the mailbox could not store the envelope; send it again'],
 }
 

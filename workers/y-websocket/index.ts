@@ -1,17 +1,13 @@
 // Serves unmodified y-websocket clients: docs/compat/y-websocket.md.
 
-import { roomObjectName } from '../../protocol/core/names.ts'
-import { EXPIRES_HEADER, IDLE_DAYS } from '../../protocol/y-websocket/limits.ts'
-import { accessMode } from '../core/access/authorization.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace } from '../core/feature.ts'
-import { type DocumentStub, newDocumentWaitMs } from '../core/middleware/new-documents.ts'
-import { refuseUpgrade } from '../core/refusal.ts'
+import { IDLE_DAYS } from '../../protocol/y-websocket/limits.ts'
+import type { EdgeFeature, Env } from '../core/feature.ts'
 import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
 import { networkName, roomName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {
-  readonly Y_WEBSOCKET_ROOMS: Namespace<DocumentStub> & CompatObjects
+  readonly Y_WEBSOCKET_ROOMS: CompatObjects
 }
 
 export const yWebsocket: EdgeFeature = {
@@ -30,17 +26,7 @@ export const yWebsocket: EdgeFeature = {
       answers: { 101: SOCKET },
       errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
       socketRefusal: 'close',
-      handler: openSocket,
+      handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
     },
   },
-}
-
-async function openSocket(c: EdgeContext): Promise<Response> {
-  const env = c.env as Bindings
-  const room = c.req.param('room') ?? ''
-  const stub = env.Y_WEBSOCKET_ROOMS.getByName(roomObjectName(c.get('network'), room))
-  const waitMs = await newDocumentWaitMs(c, stub)
-  if (waitMs > 0) return refuseUpgrade(c.req.raw, 'rate-limited', waitMs)
-  const headers = accessMode(c) === 'open' ? { [EXPIRES_HEADER]: 'yes' } : {}
-  return passSocket(c, env.Y_WEBSOCKET_ROOMS, room, headers)
 }

@@ -18,6 +18,8 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 export const PAYER_BUDGET = { rows: 9_000, bytes: 60 * MB } as const
 /** Bytes that were written and may not have expired yet. The rest of the plan's storage is left for SQLite's overhead. */
 export const STORED_BYTES_MAX = 4_000 * MB
+/** Data without an expiry is counted for this long. The ledger does not learn when it is deleted. */
+export const KEPT_DAYS_MAX = 180
 
 /** Addresses and users are hashed to this many payers, so the ledger has a fixed size. Two that collide share one budget. */
 export const PAYERS = 4_096
