@@ -109,6 +109,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
   return {
     name: room.name,
     tabs: () => access.tabs,
+    requireSend: access.requireSend,
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
         excludeFromRoom(

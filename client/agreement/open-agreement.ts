@@ -8,7 +8,9 @@ import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { WaypostError } from '../../protocol/core/errors.ts'
 import { lateError } from '../../protocol/core/late-errors.ts'
+import { lacks } from '../../protocol/core/room-client/roster.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Limits } from '../core/api/types.ts'
 import type { SocketRunner } from '../core/edge/socket-runner.ts'
@@ -27,6 +29,8 @@ export interface Place {
   /** Derived from the room's password. Empty without one. */
   readonly tag: string
   tabs(): readonly Tab[]
+  /** Throws if this user may only read. The edge never makes such a user a member of a network's agreement. */
+  requireSend?(): void
   /** Acts on a new decision: a room hides banned peers, and a network takes its supernodes. */
   enforce(decision: Decision, ledger: Ledger): void
   /** The agreement has closed. */
@@ -76,17 +80,19 @@ export class OpenAgreement {
   receive(from: Tab, bytes: Uint8Array): void {
     const member = this.#parts?.member
     if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) return
-    if (this.#place.tabs().some(({ id }) => id === from.id))
-      member.receive(from.id, bytes.subarray(SIZES.hash))
+    if (this.#voters.some(({ id }) => id === from.id)) member.receive(from.id, bytes.subarray(SIZES.hash))
+  }
+
+  /** Users without the right `send` only follow the decisions. */
+  get #voters(): readonly Tab[] {
+    return this.#place.tabs().filter((tab) => !lacks(tab, DENIED.send))
   }
 
   updateState(): void {
     const member = this.#parts?.member
     if (member === undefined || this.#state === 'closed') return
     const { epoch } = member.machine.ledger
-    const reached = this.#place
-      .tabs()
-      .filter((tab) => this.#isConnected || this.#host.links.of(tab)?.isReachable)
+    const reached = this.#voters.filter((tab) => this.#isConnected || this.#host.links.of(tab)?.isReachable)
     const present = [...new Set([this.#host.self.id, ...reached.map(({ id }) => id)])]
     const hasQuorum =
       present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
@@ -229,6 +235,7 @@ export class OpenAgreement {
     const close = () => this.close()
     const propose = (what: string, key: string, value: unknown, limits: Limits = {}) => {
       checkOptions(what, limits, ['timeoutMs', 'signal'])
+      this.#place.requireSend?.()
       return proposals.propose(key, value, limits)
     }
     return {

@@ -1,4 +1,7 @@
 // Carries the messages of peer-sync.ts: to other tabs by BroadcastChannel, and to members by links.
+//
+// A link only proves a peer's id. What else we know of the peer comes from the members' room (member-room.ts). Its name is derived from the
+// document's key, so a peer that is there knows the password, and a closed edge states its rights there.
 
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
@@ -21,6 +24,8 @@ export class PeerLinks {
   /** Names the document in messages and in its room. Present and removed members can derive it. */
   readonly #tag: Uint8Array
   readonly #tabs: BroadcastChannel | undefined
+  /** By connection id: the tabs that the members' room has shown, and that still count as members. */
+  readonly #members = new Map<string, Tab>()
   #leaveRoom: Promise<(() => void) | undefined> | undefined
 
   /** Resolves to undefined if this client has no key. */
@@ -39,7 +44,12 @@ export class PeerLinks {
     this.#tag = tag
     if (!host.isKept) return
     const tabs = new BroadcastChannel(`waypost documents ${host.self.id} ${toBase64url(tag)}`)
-    const peer = { name: '', id: host.self.bytes, send: (message: Uint8Array) => tabs.postMessage(message) }
+    const peer = {
+      name: '',
+      id: host.self.bytes,
+      denied: () => 0,
+      send: (message: Uint8Array) => tabs.postMessage(message),
+    }
     tabs.onmessage = ({ data }) => replica.receiveFromPeer(peer, data)
     this.#tabs = tabs
     replica.peers.add(peer)
@@ -53,9 +63,26 @@ export class PeerLinks {
     // The log at the edge has every edit too, and the peers compare their states when they are linked again.
     const send = (message: Uint8Array) =>
       void this.#host.send(tab, concat([this.#tag, message])).catch(() => {})
-    const peer = { name: tab.connectionId, id: parsePeerId(tab.id), send }
+    const peer = { name: tab.connectionId, id: parsePeerId(tab.id), denied: () => this.#deniedTo(tab), send }
     this.#peers.set(tab.connectionId, peer)
     this.#replica.peers.add(peer)
+  }
+
+  #deniedTo({ id, connectionId }: Tab): number | undefined {
+    const member = this.#members.get(connectionId)
+    if (member?.id === id) return member.access?.denied ?? 0
+    // Any message would let a stranger test guesses of the password. On an open edge, the roster alone decides about other documents.
+    return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
+  }
+
+  /** The tab has entered the members' room, has other rights now, or no longer counts as a member. */
+  #memberChanged(tab: Tab, isMember: boolean): void {
+    const peer = this.#peers.get(tab.connectionId)
+    if (isMember) this.#members.set(tab.connectionId, tab)
+    else this.#members.delete(tab.connectionId)
+    if (!isMember) this.#replica.presence.remove((sender) => sender === tab.connectionId)
+    // We have ignored what it sent so far.
+    else if (peer !== undefined) this.#replica.peers.greet(peer)
   }
 
   receive(from: Tab, bytes: Uint8Array): void {
@@ -68,7 +95,14 @@ export class PeerLinks {
   meetOthers(): void {
     if (this.#replica.others === 0 || !this.#host.links.canConnect) return
     this.#leaveRoom ??= import('./member-room.ts')
-      .then((code) => code.joinMemberRoom(this.#waypost, this.#replica, toBase64url(this.#tag).slice(0, 22)))
+      .then((code) =>
+        code.joinMemberRoom(
+          this.#waypost,
+          this.#replica,
+          toBase64url(this.#tag).slice(0, 22),
+          (tab, isMember) => this.#memberChanged(tab, isMember),
+        ),
+      )
       // The code did not load. Updates go through the edge, and the next change imports it again.
       .catch(() => {
         this.#leaveRoom = undefined

@@ -1,9 +1,13 @@
 // Syncs a document without the edge: with the other tabs of this identity, and with linked members while either side has lost the edge.
 // Two peers exchange Yjs state vectors, send what the other lacks, and then pass on each update.
+//
+// The receiver applies the rules of the edge, because the sender may be a modified client: an update needs a writer's role and the right
+// `send`, and awareness needs the right `presence`. Strangers get no message at all. peer-links.ts decides who is one.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/wire/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentPresence } from './presence.ts'
@@ -14,6 +18,8 @@ export interface SyncPeer {
   readonly name: string
   /** The bytes of the PeerId, which the link has proven. */
   readonly id: Uint8Array
+  /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while it is a stranger. */
+  denied(): number | undefined
   send(message: Uint8Array): void
 }
 
@@ -21,6 +27,8 @@ export interface PeerSyncOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
   readonly presence: DocumentPresence
+  /** Returns false if the document has own edits that this client may not append. */
+  mayShare(): boolean
   addRoster(entries: Uint8Array[]): Promise<unknown>
   apply(update: Uint8Array, from: SyncPeer): void
 }
@@ -44,6 +52,8 @@ function isWellFormed(message: Message): boolean {
         [message.sealed, ...message.roster].every((bytes) => bytes instanceof Uint8Array)
 }
 
+const EMPTY_UPDATE = Uint8Array.of(0, 0)
+
 export class PeerSync {
   readonly #options: PeerSyncOptions
   readonly #peers = new Map<SyncPeer, PeerState>()
@@ -60,7 +70,7 @@ export class PeerSync {
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isAway || peer.name === '') this.#greet(peer, 'hello')
+    if (this.#isAway || peer.name === '') this.greet(peer)
   }
 
   remove(peer: SyncPeer): void {
@@ -71,7 +81,7 @@ export class PeerSync {
   setAway(isAway: boolean): void {
     if (this.#isAway === isAway) return
     this.#isAway = isAway
-    for (const peer of this.#peers.keys()) if (peer.name !== '') this.#greet(peer, 'hello')
+    for (const peer of this.#peers.keys()) if (peer.name !== '') this.greet(peer)
   }
 
   /** Each tab has its own socket, so tabs get no updates from the edge. They get no awareness, because no event says that a tab has died. */
@@ -94,8 +104,10 @@ export class PeerSync {
     if (!attempt(() => isWellFormed(message))) throw new WireError('bad-value')
     if ('stateVector' in message) {
       Object.assign(state, { version: message.version, isAway: message.isAway })
-      if (message.kind === 'hello') this.#greet(peer, 'answer')
-      await this.#send(peer, 'update', Y.encodeStateAsUpdate(doc, message.stateVector))
+      if (message.kind === 'hello') this.greet(peer, 'answer')
+      // Even an empty update brings the roster entries that the peer lacks.
+      const update = this.#options.mayShare() ? Y.encodeStateAsUpdate(doc, message.stateVector) : EMPTY_UPDATE
+      await this.#send(peer, 'update', update)
       if (!this.#receivers.includes(peer)) presence.remove((sender) => sender === peer.name)
       return presence.announce()
     }
@@ -103,6 +115,7 @@ export class PeerSync {
     const use = message.kind === 'update' ? 'peer' : 'awareness'
     const content = await membership.epochs[message.epoch]?.open(use, message.sealed)
     if (content === undefined) return
+    if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) return
     if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') this.#options.apply(content, peer)
     if (use === 'awareness' && this.#receivers.includes(peer)) presence.receive(peer.name, content)
   }
@@ -116,12 +129,14 @@ export class PeerSync {
   }
 
   /** The users of a password are not in the roster. Their key proves them. */
-  #roleOf({ id }: SyncPeer) {
+  #roleOf({ id, denied }: SyncPeer) {
+    if (denied() === undefined) return undefined
     const { hasPassword, roster } = this.#options.membership
     return hasPassword ? 'write' : roster.find(id)?.role
   }
 
-  #greet(peer: SyncPeer, kind: 'hello' | 'answer'): void {
+  /** A `hello` makes both sides compare their states. */
+  greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
     if (this.#roleOf(peer) === undefined) return
     const { version } = membership.roster

@@ -118,6 +118,7 @@ export class Replica {
       doc,
       membership,
       presence: this.presence,
+      mayShare: () => this.log.mayAppend || device.pending.size === 0,
       addRoster: (entries) => this.log.enqueue(() => membership.add(entries)),
       apply: (update, from) => this.#applyUnlogged(update, from),
     })

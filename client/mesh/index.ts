@@ -18,6 +18,7 @@ export function openMesh(waypost: Waypost): void {
     openSource: async () => {
       const { Mesh } = await import('./mesh.ts')
       const host = hostOf(waypost, 'mesh')
+      host.requireRight('dht')
       const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
       mesh.begin().catch(host.reportFailure('joining the mesh'))
       return mesh

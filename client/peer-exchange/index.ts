@@ -9,6 +9,7 @@ import type { PeerExchange } from './peer-exchange.ts'
 
 export function openPeerExchange(waypost: Waypost): void {
   const host = hostOf(waypost, 'peer-exchange')
+  host.requireRight('dht')
   let loading: Promise<PeerExchange> | undefined
   const load = () => {
     loading ??= import('./peer-exchange.ts').then(({ PeerExchange }) =>

@@ -43,6 +43,7 @@ export async function openPrivateRoutes(
     return id
   })
   const host = hostOf(waypost, 'private')
+  host.requireRight('mail')
   host.edges.forgetRefusal()
   const closing = new AbortController()
   const closed = AbortSignal.any([host.signal, closing.signal])

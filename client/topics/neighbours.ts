@@ -1,7 +1,11 @@
 // The links of a topic. The feature `connections` chooses them in the groups that the relay names.
 // Its code loads after the relay's welcome, so the first message does not wait for it.
+//
+// Any linked peer that knows the name of the overlay can become a neighbour, and read the topic. So on a closed edge that name includes the
+// key from the relay's welcome, which only subscribers that the edge has admitted get.
 
 import type { Priority } from '../../protocol/core/priority-queue.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'
@@ -27,6 +31,9 @@ export class Neighbours {
   readonly #ports: NeighbourPorts
   readonly #tabs = new Map<string, Tab>()
   #overlay: Overlay | undefined
+  /** Empty on an open edge. It changes with the edge's secret, and the overlay changes with it. */
+  #edgeKey = ''
+  #joinedKey = ''
   #isJoining = false
   #size = 0
   #groups: (Groups & { readonly count: number }) | undefined
@@ -48,6 +55,7 @@ export class Neighbours {
 
   fromRelay(frame: TopicFrame): void {
     this.#updateCarrier()
+    if (frame.kind === 'welcome') this.#edgeKey = toBase64url(frame.edgeKey)
     if (frame.kind === 'size') {
       this.#size = frame.size
       this.#overlay?.setSize(frame.size)
@@ -83,6 +91,11 @@ export class Neighbours {
 
   /** A lone subscriber joins no group. The second one brings a new size. */
   async #enterGroups(haveChanged: boolean): Promise<void> {
+    if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
+      this.#overlay.leave()
+      this.#overlay = undefined
+      for (const tab of this.#tabs.values()) this.#use(tab, false)
+    }
     if (this.#overlay === undefined) {
       if (this.#isJoining || this.#groups === undefined || this.#size < 2 || this.#ports.closed.aborted)
         return
@@ -103,7 +116,8 @@ export class Neighbours {
 
   #join(): Promise<Overlay> {
     const { waypost, name, give, dropped } = this.#ports
-    return joinOverlay(waypost, name, {
+    this.#joinedKey = this.#edgeKey
+    return joinOverlay(waypost, name + (this.#edgeKey && `/${this.#edgeKey}`), {
       neighbour: (tab, isNeighbour) => this.#use(tab, isNeighbour),
       // No message queues for a silent neighbour, and no sender waits for it. If it recovers, both sides catch up.
       suspected: (tab) => this.#use(tab, false),

@@ -214,14 +214,17 @@ export class AgreementLog extends EdgeObject<LogSettings> {
   }
 
   async #receive(log: StoredLog, socket: WebSocket, bytes: Uint8Array): Promise<void> {
-    const { peer, payer, leaseId = '' } = this.#sockets.get(socket) ?? {}
-    if (peer === undefined) return
+    const attachment = this.#sockets.get(socket)
+    if (attachment === undefined) return
+    const { peer, payer } = attachment
     if (log.ledger === undefined) {
-      if ((this.#leases.get(leaseId)?.denied ?? 0) & DENIED.send) return this.#remove(socket, 'not-allowed')
+      if (!this.#maySend(attachment)) return this.#remove(socket, 'not-allowed')
       if (!(await log.found(peer, bytes, payer))) return this.#remove(socket, 'malformed')
       for (const each of this.#sockets.keys()) this.#welcome(each, log, '')
       return
     }
+    // A user who may only read can still be listed as a member. Its client then votes, and that is no offence.
+    if (!isSync(bytes) && !this.#maySend(attachment)) return
     // After a restart all peers ask at once, and their answers would not fit into the memory.
     if (isSync(bytes) && this.#outbox.isBusy(socket))
       return this.#outbox.retry(socket, () => this.#inTurn((again) => this.#receive(again, socket, bytes)))
@@ -278,14 +281,20 @@ export class AgreementLog extends EdgeObject<LogSettings> {
     this.#alarm.noLaterThan(Date.now() + this.#listEveryMs)
     await this.#inTurn(async (log) => {
       this.#closeSilent()
-      const connected = [...this.#sockets.values()].map((each) => ({
-        ...each,
-        connectedForMs: Date.now() - each.openedAtMs,
-      }))
+      const connected = [...this.#sockets.values()]
+        .filter((each) => this.#maySend(each))
+        .map((each) => ({
+          ...each,
+          connectedForMs: Date.now() - each.openedAtMs,
+        }))
       const members = log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
       const next = nextMembers(members, connected, this.#settings.AGREEMENT_MEMBER_AGE_MS)
       if (next !== undefined) await log.proposeMembers(next)
     })
+  }
+
+  #maySend({ leaseId }: Attachment): boolean {
+    return ((this.#leases.get(leaseId)?.denied ?? 0) & DENIED.send) === 0
   }
 
   #isBanned({ peer, userId }: Attachment): boolean {

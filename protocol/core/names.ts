@@ -29,6 +29,9 @@ export function isReservedName(text: string): boolean {
   return text.startsWith('waypost/')
 }
 
+/** Begins the names of hidden rooms whose name is a secret of their members. On a closed edge, the right `join` is enough there. */
+export const MEMBERS_PREFIX = 'waypost/members/'
+
 /** Spreads names over `count` objects. An attacker can choose the result. */
 export function shardOf(name: string, count: number): number {
   let hash = 0

@@ -1,7 +1,8 @@
 // Agreements on an edge that needs tokens: bans of users, and users that may only read.
 
-import { afterAll, beforeAll, expect, it } from 'vitest'
-import { openAgreement } from '../../client/agreement/index.ts'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
+import { Roster } from '../../protocol/core/room-client/roster.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
@@ -26,4 +27,26 @@ it('agreement: a user that may only read cannot found one', async () => {
   const name = newRoom()
   const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).join(name)
   expect(await codeOf(openAgreement(room))).toBe('not-allowed')
+})
+
+it('agreement: a member that may only read follows the decisions, but cannot propose or vote', async () => {
+  const name = newRoom()
+  const writers = await Promise.all([1, 2, 3].map(() => openClient(edge.url, withAccess({}))))
+  const reader = await openClient(edge.url, withAccess({ readOnly: [name] }))
+  const members = [...writers, reader].map(({ id }) => id)
+  const agreements: Agreement[] = []
+  for (const client of [...writers, reader])
+    agreements.push(await openAgreement(await client.join(name), { members }))
+  const [first, , third, readOnly] = agreements as [Agreement, Agreement, Agreement, Agreement]
+  expect(await codeOf(readOnly.propose('colour', 'red'))).toBe('not-allowed')
+
+  // A modified client skips its own check.
+  vi.spyOn(Roster.prototype, 'requireRight').mockReturnValueOnce()
+  const forbidden = codeOf(readOnly.propose('colour', 'red', { timeoutMs: 2_000 }))
+  await first.propose('size', 1)
+  await expect.poll(() => readOnly.get('size')?.value).toBe(1)
+  // Three of four members are a quorum, so only the reader's vote could decide this.
+  await third.close()
+  expect(await codeOf(first.propose('size', 2, { timeoutMs: 2_000 }))).toBe('timeout')
+  expect([await forbidden, first.get('colour')]).toEqual(['timeout', undefined])
 })

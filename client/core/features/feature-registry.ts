@@ -2,8 +2,10 @@
 
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { WaypostError } from '../../../protocol/core/errors.ts'
+import { lacks } from '../../../protocol/core/room-client/roster.ts'
 import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handling } from '../api/channel-owner.ts'
 import type { Via } from '../api/types.ts'
 import { isStoredAsBlocked } from '../blocked-peers.ts'
@@ -26,6 +28,7 @@ interface Feature {
   readonly peerHandlers: ((tab: Tab, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Tab, bytes: Uint8Array) => void)[]
   readStatus: () => unknown
+  right?: 'mail' | 'dht'
 }
 
 /** Returns what the feature of this name may use of the client. Later calls return the same host. */
@@ -115,7 +118,13 @@ export class FeatureRegistry implements ClientFeatures {
         client.streams ??= new Streams(client)
         return Object.assign(client.streams.open(label, link), { share })
       },
-      onStream: (handler) => void client.streamHandlers.set(label, handler),
+      onStream: (handler) =>
+        void client.streamHandlers.set(label, (stream, from) =>
+          this.#allows(feature, from) ? handler(stream, from) : stream.reset(),
+        ),
+      requireRight: (right) => {
+        feature.right = right
+      },
       shapeStreams: (shaper) => {
         this.shaper = shaper
       },
@@ -141,6 +150,17 @@ export class FeatureRegistry implements ClientFeatures {
       edges: edgeDirectory(parts.edges, (handler) => void this.#moveHandlers.push(handler)),
       links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
     }
+  }
+
+  #allows({ right }: Feature, { connectionId }: Tab): boolean {
+    if (right === undefined) return true
+    const { links } = this.#client
+    const link = links.all.get(connectionId)
+    const access = link?.featureAccess
+    // No room states the rights of a tab that only a circuit has reached, or that the application met with a key of its own.
+    const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isMet || !links.hasSeenRights
+    if (!isAllowed) this.#client.dropped('not-allowed')
+    return isAllowed
   }
 
   #countFailure(activity: string, error: unknown): undefined {
@@ -180,8 +200,10 @@ export class FeatureRegistry implements ClientFeatures {
   receive(from: Tab, message: Uint8Array): void {
     const decoded = tryDecodeFeatureMessage(message)
     if (decoded === undefined) return this.#client.dropped('malformed')
+    const feature = this.#features.get(decoded.feature)
+    if (feature === undefined || !this.#allows(feature, from)) return
     const bytes = decoded.bytes.slice()
-    for (const handler of this.#features.get(decoded.feature)?.messageHandlers ?? []) handler(from, bytes)
+    for (const handler of feature.messageHandlers) handler(from, bytes)
   }
 
   get status(): FeatureStatus {

@@ -27,6 +27,9 @@ export function linkControl(
     get isReachable() {
       return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
     },
+    get isEdgeClosed() {
+      return links.hasSeenRights || parts.edges.client.tokens !== undefined
+    },
     get all() {
       return [...links.all.values()].map((link) => viewOf(link, client))
     },

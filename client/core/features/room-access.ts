@@ -9,6 +9,8 @@ export interface RoomAccess {
   /** The other members now, with their rights. Empty after the room has closed. */
   readonly tabs: readonly Tab[]
   readonly password: string | undefined
+  /** Throws `not-allowed` if this user lacks the right `send` in the room. */
+  requireSend(): void
 }
 
 /** `caller` names the feature's function in the error. */
@@ -19,6 +21,8 @@ export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): Ro
   return {
     waypost: client.api,
     password: client.rooms.get(room.name)?.password,
+    requireSend: () =>
+      client.rooms.get(room.name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
     get tabs() {
       const view = client.views.get(room.name)
       return view?.api === room ? view.everyone : []

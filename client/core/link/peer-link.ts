@@ -64,6 +64,8 @@ export class PeerLink implements Tab, ConnectableLink {
   isMet = false
   /** Counts while the tab is in no room of the application. */
   #accessOutside: Tab['access']
+  /** The rights with which the tab left its last room of any kind. */
+  #lastAccess: Tab['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
   /** True while only circuits have named this tab. */
@@ -99,6 +101,12 @@ export class PeerLink implements Tab, ConnectableLink {
   get access(): Tab['access'] {
     const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
     return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutside
+  }
+
+  /** Like `access`, but hidden rooms count too, and it outlasts the room, as the links of features do. */
+  get featureAccess(): Tab['access'] {
+    const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
+    return stated.findLast(Boolean) ?? this.#lastAccess
   }
 
   get isReachable(): boolean {
@@ -145,6 +153,7 @@ export class PeerLink implements Tab, ConnectableLink {
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
     if (path !== undefined) this.secure.removePath(path)
+    this.#lastAccess = access ?? this.#lastAccess
     if (access === undefined || isReservedName(room.name)) return
     // The edge is closed, so the tab may have left because it lost its access.
     this.#accessOutside = { denied: 255, user: '' }

@@ -133,6 +133,7 @@ export function link(
     return {
       name: isOneDevice ? '' : String(tab.replica.doc.clientID),
       id: tab.replica.membership.self.id,
+      denied: () => 0,
       send: (message) =>
         line(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),
     }

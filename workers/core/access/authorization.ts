@@ -9,7 +9,7 @@ import {
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
 import { type Lease, leaseOf } from '../../../protocol/core/access/lease.ts'
-import { isReservedName } from '../../../protocol/core/names.ts'
+import { isReservedName, MEMBERS_PREFIX } from '../../../protocol/core/names.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/origin.ts'
 import { peerIdText } from '../../../protocol/core/peer-id.ts'
 import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
@@ -50,9 +50,8 @@ export async function leaseFor(
   const need = needOf(c.get('network'), right, room)
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
-  if (need.room === undefined && need.right === 'join') return leaseOf(peer, { rights: access.rights })
-  // Strangers meet in the rooms of the DHT. They must not learn who the user is.
-  return leaseOf(peer, need.room === undefined ? {} : access, need.room)
+  // Strangers meet in hidden rooms. They learn the user's rights, so that they can enforce them, but not who the user is.
+  return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, need.room)
 }
 
 /** For a closed edge. Resolves to the user's access if it covers the need, or to the reason for a refusal. */
@@ -77,9 +76,9 @@ export async function allowedAccess(
   return denialOf(access, need, Date.now()) ?? access
 }
 
-/** Applications need not list rooms with reserved names. Groups are open to all users, the others serve the DHT. */
+/** Applications need not list rooms with reserved names. Groups and the rooms of members need `join`, and the others `dht`. */
 function needOf(network: string, right: Right, room?: string): AccessNeed {
-  if (room?.startsWith(GROUP_PREFIX)) return { network, right: 'join' }
+  if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(MEMBERS_PREFIX)) return { network, right: 'join' }
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
 }
 

@@ -17,9 +17,9 @@ import { admitCompatClient } from './compat-clients.ts'
 /** Returns the refusal, or undefined after it has put the caller's `pass` and `lease`, or `compat`, into the context. */
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
-  if (access === 'public') return undefined
-  if (access === 'viewer' && isViewOpen(c)) return undefined
-  if (access === 'viewer' || access === 'admin') return refuseUnlessAdmin(c)
+  if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open')) return undefined
+  if (typeof access === 'string')
+    return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
   const refusal =
     'compatRoom' in access
       ? await admitCompatClient(c, access.compatRoom(c))

@@ -1,0 +1,127 @@
+// Peer-to-peer sync must not give a peer anything that the edge would refuse it. The peers have direct links, and reach the edge
+// through a proxy that the tests switch off.
+
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import { connect, type NodeOptions } from '../../client/node.ts'
+import { newRoom } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { body, shows, synced, text } from './helpers.ts'
+
+const password = 'correct horse'
+let edges: Record<'open' | 'closed', LocalEdge>
+
+beforeAll(async () => {
+  const [open, closed] = await Promise.all([LocalEdge.start(), LocalEdge.start({ vars: { TOKEN_SECRET } })])
+  edges = { open, closed }
+})
+afterAll(() => Promise.all(Object.values(edges).map((edge) => edge.stop())))
+
+/** Connects peers that share a room of the application, and resolves when each has a direct link to all others. */
+async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...users: Users) {
+  const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
+  const name = newRoom()
+  const peers: Waypost[] = []
+  onTestFinished(async () => {
+    await proxy.close()
+    await Promise.all(peers.map((peer) => peer.close()))
+  })
+  for (const options of users) {
+    const peer = await connect(proxy.url, { iceServers: [], webrtc: false, ...options })
+    peers.push(peer)
+    await peer.join(name)
+  }
+  const direct = (peer: Waypost) => peer.status().report.links.filter(({ via }) => via === 'direct').length
+  await expect.poll(() => peers.map(direct)).toEqual(peers.map(() => peers.length - 1))
+  return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
+}
+
+/** Resolves once each of these peers has seen the others in the hidden room of the document. Call it before they open the document. */
+function meeting(...peers: Waypost[]): Promise<void> {
+  const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents').links, 'joinRoom'))
+  const sees = (index: number, { id }: Waypost) =>
+    peers[index]?.id === id || joins[index]?.mock.results[0]?.value.tabOf(id) !== undefined
+  return vi
+    .waitUntil(() => peers.every((_, index) => peers.every((other) => sees(index, other))), 20_000)
+    .then()
+}
+
+const users = ({ awareness }: SharedDocument) =>
+  [...awareness.getStates().values()].flatMap(({ user }) => user ?? [])
+
+async function loseEdge(proxy: FlakyProxy, ...documents: SharedDocument[]): Promise<void> {
+  await Promise.all(documents.map(synced))
+  proxy.refuse()
+  await expect.poll(() => documents.some((document) => document.synced)).toBe(false)
+}
+
+/** Messages on a link keep their order. So when the last edit is shown, all that the peers sent before it has been handled. */
+async function takeTurns(first: SharedDocument, second: SharedDocument, watcher: SharedDocument) {
+  body(first).insert(0, '2')
+  await expect.poll(() => [text(second), text(watcher)].every((each) => each.includes('2'))).toBe(true)
+  body(second).insert(0, '1')
+  await expect.poll(() => [text(first), text(watcher)].every((each) => each.includes('1'))).toBe(true)
+}
+
+it('peer sync: ignores edits without the right `send`, and awareness without the right `presence`', async () => {
+  const { proxy, name, peers } = await classroom(
+    edges.closed,
+    withAccess({}),
+    withAccess({ rights: ['join', 'presence'] }),
+    withAccess({ rights: ['join', 'send'] }),
+  )
+  const met = meeting(...peers)
+  const open = (peer: Waypost) => openDocument(peer, name, { password })
+  const [teacher, pupil, author] = await Promise.all([open(peers[0]), open(peers[1]), open(peers[2])])
+  await met
+  body(pupil).insert(0, 'before ')
+  author.awareness.setLocalStateField('user', 'author')
+  await loseEdge(proxy, teacher, pupil, author)
+  body(pupil).insert(0, 'after ')
+  pupil.awareness.setLocalStateField('user', 'pupil')
+  await expect.poll(() => users(teacher)).toContain('pupil')
+  await takeTurns(teacher, author, pupil)
+  expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
+})
+
+it('peer sync: on a closed edge, ignores a writer whose modified client stays out of the room that would show its rights', async () => {
+  const { proxy, name, peers } = await classroom(
+    edges.closed,
+    withAccess({}),
+    withAccess({}),
+    withAccess({ rights: ['join'] }),
+  )
+  const met = meeting(peers[0], peers[1])
+  const host = hostOf(peers[2], 'documents')
+  vi.spyOn(host.links, 'canConnect', 'get').mockReturnValue(false)
+  vi.spyOn(host.links, 'isEdgeClosed', 'get').mockReturnValue(false)
+  const sent = vi.spyOn(host, 'send')
+  const teacher = await openDocument(peers[0], name)
+  const author = await openDocument(peers[1], await teacher.members.invite('write'))
+  const pupil = await openDocument(peers[2], await teacher.members.invite('write'))
+  await met
+  body(pupil).insert(0, 'NO ')
+  await loseEdge(proxy, teacher, author, pupil)
+  await expect.poll(() => sent.mock.calls.length).toBeGreaterThan(1)
+  await Promise.all(sent.mock.results.map(({ value }) => value))
+  await takeTurns(teacher, author, teacher)
+  expect([text(teacher), text(pupil)]).toEqual(['12', 'NO '])
+})
+
+it('peer sync: a password document reaches its members, and sends nothing to a stranger in a shared room', async () => {
+  const { proxy, name, peers } = await classroom(edges.open, {}, {}, {})
+  const met = meeting(peers[0], peers[1])
+  const overheard = vi.fn()
+  hostOf(peers[2], 'documents').onMessage(overheard)
+  const ada = await openDocument(peers[0], name, { password })
+  const bob = await openDocument(peers[1], name, { password })
+  await met
+  await loseEdge(proxy, ada, bob)
+  await takeTurns(ada, bob, bob)
+  await shows(ada, '12')
+  expect(overheard).not.toHaveBeenCalled()
+})

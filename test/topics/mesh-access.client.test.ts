@@ -1,0 +1,45 @@
+// The mesh of a topic is a second route to its messages. On a closed edge, it must admit only subscribers that the edge has admitted.
+
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { connect } from '../../client/node.ts'
+import type { Access } from '../../client/token.ts'
+import { openTopic } from '../../client/topics/index.ts'
+import { encodeFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+})
+afterAll(() => edge.stop())
+
+async function enterLobby(access: Access) {
+  const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...withAccess(access) })
+  onTestFinished(() => waypost.close())
+  await waypost.join('lobby')
+  return waypost
+}
+
+it('closed edge: a user who shares a room with a subscriber, but may not open the topic, cannot become its neighbour', async () => {
+  const [ada, bob, eve] = [await enterLobby({}), await enterLobby({}), await enterLobby({ rooms: ['lobby'] })]
+  await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
+  await expect.poll(() => ada.status().report.connections?.overlays[0]?.neighbours).toBe(1)
+  await expect.poll(() => eve.status().report.links.find(({ peer }) => peer === ada.id)?.via).toBe('direct')
+
+  const host = hostOf(eve, 'connections')
+  const answers: string[] = []
+  host.onMessage((_, bytes) => {
+    const frame = tryDecodeFrame(bytes)
+    if (frame?.kind === 'topology') answers.push(frame.message.kind)
+  })
+  // All that Eve knows of the overlay is the name of the topic. Frames carry the FNV-1a hash of that.
+  const overlay =
+    utf8('topics//plans').reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
+  const message = { kind: 'graft', seat: 'random', isNeedy: true } as const
+  await host.send(hostOf(ada, 'connections').self.id, encodeFrame({ kind: 'topology', overlay, message }))
+  await expect.poll(() => answers[0]).toBeDefined()
+  expect(answers[0]).toBe('prune')
+})
