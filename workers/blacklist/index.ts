@@ -6,18 +6,17 @@ import {
   LISTING_UNTIL_MS_MAX,
 } from '../../protocol/blacklist/limits.ts'
 import { OFFENCES } from '../../protocol/blacklist/offences.ts'
-import type { AdminTerms } from '../../protocol/blacklist/types.ts'
-import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/names.ts'
-import { isPeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { compatUserPeer } from '../core/access/compat-clients.ts'
 import { addAuditDetails } from '../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { isJson, objectIn, readAtMost } from '../core/request-body.ts'
 import {
   count,
   described,
+  integer,
   json,
   list,
   ms,
@@ -27,6 +26,7 @@ import {
   oneOf,
   optional,
   peerId,
+  type TypeOf,
   text,
 } from '../core/schema.ts'
 import { admit, blacklistOf, offended, refreshList } from './admission.ts'
@@ -34,7 +34,12 @@ import { admit, blacklistOf, offended, refreshList } from './admission.ts'
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = oneOf(REASONS)
 const note = text({ maxLength: LISTING_NOTE_LENGTH_MAX })
-const untilMs = nullable(described('Null: until an administrator removes it', ms))
+const untilMs = nullable(
+  described(
+    'Null: until an administrator removes it',
+    integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
+  ),
+)
 
 export const Listing = object(
   {
@@ -48,6 +53,15 @@ export const Listing = object(
   },
   'Listing',
 )
+
+const NewListing = object({
+  network: optional(networkName),
+  id: optional(peerId),
+  compatUser: optional(described('Instead of `id`: the `userId` of a client of another library', text())),
+  reason,
+  untilMs: optional(untilMs),
+  note: optional(note),
+})
 
 const admin = { priority: 'critical', access: 'admin' } as const
 const query = { network: networkName }
@@ -69,19 +83,8 @@ export const blacklist: EdgeFeature = {
     'POST /network/blacklist': {
       ...admin,
       summary: 'Blacklist a peer',
-      body: json(
-        'The peer, the reason, and the end',
-        object({
-          network: optional(networkName),
-          id: optional(peerId),
-          compatUser: optional(
-            described('Instead of `id`: the `userId` of a client of another library', text()),
-          ),
-          reason,
-          untilMs: optional(untilMs),
-          note: optional(note),
-        }),
-      ),
+      body: json('The peer, the reason, and the end', NewListing),
+      bytesMax: LISTING_BODY_BYTES_MAX,
       answers: { 201: json('It is listed', Listing) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
       handler: listPeer,
@@ -108,20 +111,13 @@ async function showBlacklist(c: EdgeContext): Promise<Response> {
 }
 
 async function listPeer(c: EdgeContext): Promise<Response> {
-  if (!isJson(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/json')
-  const body = await readAtMost(c.req.raw, LISTING_BODY_BYTES_MAX)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${LISTING_BODY_BYTES_MAX} bytes`)
-  const wanted = await wantedIn(body, Date.now())
-  if (wanted === undefined)
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `the body must be { "network"?, "id" or "compatUser", "reason", "untilMs"?, "note"? }: a PeerId or a userId; one of ${REASONS.join(', ')}; a time in the future in ms; and up to ${LISTING_NOTE_LENGTH_MAX} characters`,
-    )
-  const { network, peer, terms } = wanted
+  const { network = DEFAULT_NETWORK, id, compatUser, ...given } = c.get('body') as TypeOf<typeof NewListing>
+  const terms = { untilMs: null, ...given }
+  if ((id === undefined) === (compatUser === undefined))
+    return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
+  if (terms.untilMs !== null && terms.untilMs <= Date.now())
+    return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
+  const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
   addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
   const listing = await blacklistOf(c, network).list(peer, terms)
   if (listing === undefined)
@@ -138,44 +134,6 @@ async function unlistPeer(c: EdgeContext): Promise<Response> {
   return wasListed
     ? c.body(null, 204, NO_STORE)
     : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
-}
-
-interface Wanted {
-  readonly network: string
-  readonly peer: Uint8Array
-  readonly terms: AdminTerms
-}
-
-/** Returns undefined if the body is invalid. Unknown fields are errors. */
-async function wantedIn(body: Uint8Array, nowMs: number): Promise<Wanted | undefined> {
-  const {
-    network = DEFAULT_NETWORK,
-    id,
-    compatUser,
-    reason,
-    untilMs = null,
-    note,
-    ...unknown
-  } = objectIn(body)
-  if (typeof network !== 'string' || !isNetworkName(network)) return undefined
-  const peer = await peerOf(id, compatUser)
-  if (peer === undefined || Object.keys(unknown).length > 0) return undefined
-  const known = REASONS.find((one) => one === reason)
-  if (known === undefined) return undefined
-  if (untilMs !== null && !isInFuture(untilMs, nowMs)) return undefined
-  if (note !== undefined && (typeof note !== 'string' || note.length > LISTING_NOTE_LENGTH_MAX))
-    return undefined
-  const terms = { reason: known, untilMs }
-  return { network, peer, terms: note === undefined ? terms : { ...terms, note } }
-}
-
-async function peerOf(id: unknown, compatUser: unknown): Promise<Uint8Array | undefined> {
-  if (id === undefined && typeof compatUser === 'string') return compatUserPeer(compatUser)
-  return compatUser === undefined && typeof id === 'string' && isPeerId(id) ? parsePeerId(id) : undefined
-}
-
-function isInFuture(ms: unknown, nowMs: number): ms is number {
-  return typeof ms === 'number' && Number.isInteger(ms) && ms > nowMs && ms <= LISTING_UNTIL_MS_MAX
 }
 
 // For features that show the blacklist.

@@ -24,7 +24,7 @@ import { missingBinding, refuseDisabled } from './optional-features.ts'
 import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
-import { checkParameters } from './validation.ts'
+import { checkBody, checkParameters } from './validation.ts'
 
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
 const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
@@ -159,5 +159,5 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
   const network =
     route.query?.network === networkName ? (c.req.query('network') ?? DEFAULT_NETWORK) : route.network?.(c)
   if (network !== undefined) c.set('network', network)
-  return checkAccess(c, route)
+  return (await checkAccess(c, route)) ?? checkBody(c, route)
 }

@@ -41,12 +41,3 @@ export async function readAtMost(request: Request | Response, most: number): Pro
   }
   return body
 }
-
-export function objectIn(body: Uint8Array): Record<string, unknown> {
-  try {
-    const value: unknown = JSON.parse(new TextDecoder().decode(body))
-    return typeof value === 'object' && value !== null ? { ...value } : {}
-  } catch {
-    return {}
-  }
-}

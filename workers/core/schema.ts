@@ -79,6 +79,14 @@ export const decimal: Schema<number> = { type: 'number', minimum: 0 }
 /** A time since 1970, or a duration. */
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
+/** Exactly this many bytes in base64url. The unused bits of the last letter must be zero, so that each value has only one spelling. */
+export function base64urlOf(bytes: number): Schema<string> {
+  const last = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
+  return text({
+    pattern: `^[\\w-]{${Math.floor((bytes * 4) / 3)}}${last}$`,
+    $comment: `${bytes} bytes in base64url`,
+  })
+}
 export const networkName = text({
   pattern: '^[A-Za-z0-9][A-Za-z0-9._~:@-]*$',
   maxLength: NAME_LENGTH_MAX,

@@ -3,9 +3,11 @@
 // Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another
 // object than the one that the caller's token was checked for, so these checks are part of access control.
 
+import { REQUEST_BYTES_MAX } from '../../protocol/core/rate-limit/request-limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { refuse } from './refusal.ts'
-import type { Schema } from './schema.ts'
+import { isJson, readAtMost } from './request-body.ts'
+import { JSON_TYPE, type Schema } from './schema.ts'
 
 /** The keywords of JSON Schema that requests may use. A test fails if a route uses another one. */
 interface Keywords {
@@ -46,6 +48,25 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   return undefined
 }
 
+/** Refuses a request whose JSON body does not match the route's schema, or sets `body`. Handlers read all other bodies themselves. */
+export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
+  const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
+  const schema = body?.content?.[JSON_TYPE]
+  if (schema === undefined) return undefined
+  // Routes that do not list this error take any type, so that browsers can call them without a preflight request.
+  if (415 in errors && !isJson(c.req.raw))
+    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${JSON_TYPE}`)
+  const bytes = await readAtMost(c.req.raw, bytesMax)
+  if (bytes === undefined) return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  try {
+    c.set('body', JSON.parse(new TextDecoder().decode(bytes)))
+  } catch {
+    return refuse(c, 400, 'malformed', 'the body must be JSON')
+  }
+  const problem = problemOf(schema, c.get('body'), 'body')
+  return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
+}
+
 function problemOfParameter(schema: Schema, values: readonly string[], name: string): string | undefined {
   const [value] = values
   if (value === undefined) return undefined
@@ -56,7 +77,7 @@ function problemOfParameter(schema: Schema, values: readonly string[], name: str
 }
 
 /** Returns a sentence about the first part of `value` that does not match the schema, or undefined if all of it does. */
-export function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
+function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
   const keywords = schema as Keywords
   const must = (isValid: boolean, expected: string) => (isValid ? undefined : `${name} must be ${expected}`)
   const words = 'const' in keywords ? [keywords.const] : keywords.enum

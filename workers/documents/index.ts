@@ -22,7 +22,7 @@ import { addressHeader } from '../core/middleware/client-address.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { SOCKET } from '../core/routes/rooms.ts'
-import { bytes, described, flag, json, list, networkName, text } from '../core/schema.ts'
+import { base64urlOf, bytes, described, flag, json, list, networkName } from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
   hasNews(read: Uint8Array, isOpenEdge: boolean): Promise<boolean>
@@ -33,7 +33,7 @@ interface Bindings extends Env {
 }
 
 const path = {
-  id: described("The document's id", text({ pattern: '^[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]$' })),
+  id: described("The document's id", base64urlOf(SIZES.hash)),
 }
 const query = { network: networkName }
 

@@ -3,7 +3,6 @@
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
   MAILBOX_MESSAGE_BYTES_MAX,
@@ -100,7 +99,10 @@ export const envelopeRoutes: Routes = {
       ...path,
       ids: described(
         'Ids of envelopes, separated by commas',
-        text({ pattern: '^[\\w-]{22}(,[\\w-]{22})*$' }),
+        text({
+          pattern: '^[\\w-]{21}[AQgw](,[\\w-]{21}[AQgw])*$',
+          $comment: 'ids of 16 bytes in base64url, separated by commas',
+        }),
       ),
     },
     query: mailboxQuery,
@@ -190,13 +192,6 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
       413,
       'too-large',
       `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`,
-    )
-  if (!ids.every((id) => id.length === ENVELOPE_ID_BYTES))
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `each id must be ${ENVELOPE_ID_BYTES} bytes in base64url, separated by commas`,
     )
 
   const stub = await deviceMailbox(c)

@@ -14,12 +14,11 @@ import {
   PUBLICATION_BYTES_MAX,
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import { ACCESS_KEY_BYTES, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { accessRules } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
-import type { AccessRules, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import type { PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
 import { admissionContext } from '../core/admission-context.ts'
@@ -27,9 +26,10 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressHeader, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-buckets.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
-import { isJson, isOctets, objectIn, readAtMost } from '../core/request-body.ts'
+import { isOctets, readAtMost } from '../core/request-body.ts'
 import {
   base64url,
+  base64urlOf,
   bytes,
   count,
   described,
@@ -74,7 +74,10 @@ const DeviceList = object(
 )
 const AccessRulesBody = object(
   {
-    keys: described('A sender with one of these keys needs no stamp', list(base64url)),
+    keys: described(
+      'A sender with one of these keys needs no stamp',
+      list(base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
+    ),
     strangers: described('Other senders may write with a stamp', flag),
   },
   'AccessRules',
@@ -149,6 +152,8 @@ export const mailboxRoutes: Routes = {
     path,
     query,
     body: json('All rules. They replace the old ones', AccessRulesBody),
+    // Enough for four keys of 43 characters, and the JSON around them.
+    bytesMax: KIB,
     answers: { 204: { description: 'They are in force' } },
     errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
     handler: setAccess,
@@ -156,8 +161,6 @@ export const mailboxRoutes: Routes = {
 }
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
-/** Enough for four keys of 43 characters, and the JSON around them. */
-const ACCESS_BODY_BYTES_MAX = KIB
 
 async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
@@ -236,35 +239,9 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
-  if (!isJson(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/json')
-  const body = await readAtMost(c.req.raw, ACCESS_BODY_BYTES_MAX)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${ACCESS_BODY_BYTES_MAX} bytes`)
-  const rules = rulesOf(body)
-  if (rules === undefined)
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `the body must be { "keys", "strangers" }: up to ${MAILBOX_ACCESS_KEYS_MAX} keys of 32 bytes in base64url, and a boolean`,
-    )
+  const { keys, strangers } = c.get('body') as TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  await stub.setAccess(rules)
+  await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers })
   return c.body(null, 204, NO_STORE)
-}
-
-/** Returns undefined if the body is invalid. Unknown fields are errors. */
-function rulesOf(body: Uint8Array): AccessRules | undefined {
-  const { keys: texts, strangers, ...unknown } = objectIn(body)
-  if (!Array.isArray(texts) || typeof strangers !== 'boolean' || Object.keys(unknown).length > 0)
-    return undefined
-  const keys: Uint8Array[] = []
-  for (const text of texts as unknown[]) {
-    const key = typeof text === 'string' ? fromBase64url(text) : undefined
-    if (key === undefined) return undefined
-    keys.push(key)
-  }
-  return accessRules({ keys, strangers })
 }

@@ -3,17 +3,28 @@
 
 import type { AttemptInfo } from '../../protocol/core/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/paths/limits.ts'
-import { isNatType, NAT_TYPES } from '../../protocol/core/paths/nat.ts'
+import { NAT_TYPES } from '../../protocol/core/paths/nat.ts'
 import { type Attempt, kindsByProvider } from '../../protocol/network/attempts.ts'
 import { ATTEMPT_REPORT_BYTES_MAX, ATTEMPTS_WAITING_MAX } from '../../protocol/network/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { objectIn, readAtMost } from '../core/request-body.ts'
-import { described, flag, json, list, networkName, object, oneOf, optional, text } from '../core/schema.ts'
+import {
+  described,
+  flag,
+  json,
+  list,
+  networkName,
+  object,
+  oneOf,
+  optional,
+  type TypeOf,
+  text,
+} from '../core/schema.ts'
 import { edgeRegistry, reportPeriodMs } from './registries.ts'
 import { makeTicket, originOf, readTicket } from './tickets.ts'
 
 const nat = oneOf(NAT_TYPES)
+const Report = object({ nat, peer: object({ tab: text(), nat, ticket: text() }), opened: flag })
 
 export const attemptRoutes: Routes = {
   'POST /v1/attempts': {
@@ -21,10 +32,8 @@ export const attemptRoutes: Routes = {
     priority: 'low',
     access: { right: 'join' },
     query: { network: networkName },
-    body: json(
-      "The caller's NAT, the peer, and whether the connection opened",
-      object({ nat, peer: object({ tab: text(), nat, ticket: text() }), opened: flag }),
-    ),
+    body: json("The caller's NAT, the peer, and whether the connection opened", Report),
+    bytesMax: ATTEMPT_REPORT_BYTES_MAX,
     answers: { 204: { description: 'The report was taken. It may not count' } },
     errors: { 400: ['malformed'] },
     handler: report,
@@ -59,12 +68,8 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 }
 
 async function report(c: EdgeContext): Promise<Response> {
-  const body = objectIn((await readAtMost(c.req.raw, ATTEMPT_REPORT_BYTES_MAX)) ?? new Uint8Array())
-  const { tab, ticket, nat: peerNat } = (body.peer ?? {}) as Record<string, unknown>
-  const { nat, opened } = body
-  if (!isNatType(nat) || !isNatType(peerNat) || typeof opened !== 'boolean')
-    return refuse(c, 400, 'malformed', 'the body must be { nat, peer: { tab, nat, ticket }, opened }')
-  const peer = typeof ticket === 'string' && typeof tab === 'string' && (await readTicket(c, ticket, tab))
+  const { nat, opened, peer: other } = c.get('body') as TypeOf<typeof Report>
+  const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer)
     return refuse(c, 400, 'malformed', "the ticket must be the peer's, from its bootstrap of the last day")
   const own = await originOf(c)
@@ -75,7 +80,7 @@ async function report(c: EdgeContext): Promise<Response> {
       waiting.push({
         ends: [
           { ...own, nat },
-          { ...peer, nat: peerNat },
+          { ...peer, nat: other.nat },
         ],
         opened,
       })

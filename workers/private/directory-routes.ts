@@ -2,7 +2,6 @@
 
 import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import {
   censusOf,
@@ -13,12 +12,12 @@ import {
 import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressOf } from '../core/middleware/client-address.ts'
-import { refuse } from '../core/refusal.ts'
-import { objectIn, readAtMost } from '../core/request-body.ts'
 import {
   base64url,
+  base64urlOf,
   count,
   described,
+  integer,
   json,
   list,
   ms,
@@ -36,7 +35,10 @@ const APPLICATION_BYTES_MAX = 20_000
 export const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
 const layer = oneOf(LAYERS)
-const records = described('Signed keys (protocol/private/crypto/hop-record.ts)', list(base64url))
+const records = described(
+  'Signed keys (protocol/private/crypto/hop-record.ts)',
+  list(base64urlOf(HOP_RECORD_BYTES), { minItems: 1, maxItems: RECORDS_MAX }),
+)
 const ListedHop = object(
   { id: peerId, layer, asn: count, country: text(), users: count, recordsAtMs: ms, records },
   'ListedHop',
@@ -71,8 +73,13 @@ export const directoryRoutes: Routes = {
     query: { network: networkName },
     body: json(
       'Without `layer`, the edge chooses one',
-      object({ layer: optional(layer), users: count, records }),
+      object({
+        layer: optional(layer),
+        users: integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+        records,
+      }),
     ),
+    bytesMax: APPLICATION_BYTES_MAX,
     answers: {
       200: json('`layer` is missing if the directory has no place', object({ layer: optional(layer) })),
     },
@@ -92,15 +99,7 @@ export const directoryRoutes: Routes = {
 }
 
 async function renewHop(c: EdgeContext): Promise<Response> {
-  const body = await readAtMost(c.req.raw, APPLICATION_BYTES_MAX)
-  const application = body && applicationIn(body)
-  if (application === undefined)
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `the body must be { "users", "records", "layer"? }, with up to ${HOP_USERS_MAX.server} users and ${RECORDS_MAX} records`,
-    )
+  const application = c.get('body') as HopApplication
   // A local edge invents one location for all its callers.
   const located =
     addressOf(c.req.raw) === undefined ? {} : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
@@ -111,16 +110,4 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     country: typeof country === 'string' ? country : '',
   }
   return c.json({ layer: await directoryOf(c).renew(peer, application) }, 200, NOT_CACHED)
-}
-
-function applicationIn(body: Uint8Array): HopApplication | undefined {
-  const { layer: wanted, users, records } = objectIn(body)
-  const layer = LAYERS.find((each) => each === wanted)
-  const isRecord = (each: unknown) =>
-    typeof each === 'string' && fromBase64url(each)?.length === HOP_RECORD_BYTES
-  const areRecords =
-    Array.isArray(records) && records.length > 0 && records.length <= RECORDS_MAX && records.every(isRecord)
-  const areUsers =
-    typeof users === 'number' && Number.isInteger(users) && users >= 0 && users <= HOP_USERS_MAX.server
-  return areRecords && areUsers && layer === wanted ? { layer, users, records } : undefined
 }

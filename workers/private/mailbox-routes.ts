@@ -20,9 +20,10 @@ import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import { passCheck } from '../core/admission-context.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { objectIn, readAtMost, readExactly } from '../core/request-body.ts'
+import { readExactly } from '../core/request-body.ts'
 import {
   base64url,
+  base64urlOf,
   bytes,
   described,
   flag,
@@ -32,6 +33,7 @@ import {
   object,
   optional,
   peerId,
+  type TypeOf,
 } from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
 import { directoryOf, NOT_CACHED } from './directory-routes.ts'
@@ -43,10 +45,15 @@ interface Bindings extends Env {
 const VISIT_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 const Visit = object({
-  salt: described('With the id of the caller, it names the mailbox', base64url),
-  accessKey: optional(described('Opens the mailbox, for senders with this key only', base64url)),
+  salt: described('With the id of the caller, it names the mailbox', base64urlOf(MAILBOX_SALT_BYTES)),
+  accessKey: optional(
+    described('Opens the mailbox, for senders with this key only', base64urlOf(SIZES.hash)),
+  ),
   cursor: optional(base64url),
-  handled: described('Ids of envelopes to delete', list(base64url)),
+  handled: described(
+    'Ids of envelopes to delete',
+    list(base64urlOf(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
+  ),
 })
 const Page = object({ envelopes: list(object({ id: base64url, envelope: base64url })), cursor: base64url })
 
@@ -56,6 +63,7 @@ export const privateMailRoutes: Routes = {
     access: { right: 'mail' },
     query: { network: networkName },
     body: json('What to do', Visit),
+    bytesMax: VISIT_BYTES_MAX,
     answers: { 200: json('The envelopes after the cursor', Page) },
     errors: { 400: ['malformed'] },
     handler: visitMailbox,
@@ -94,23 +102,10 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 }
 
 async function visitMailbox(c: EdgeContext): Promise<Response> {
-  const visit = objectIn((await readAtMost(c.req.raw, VISIT_BYTES_MAX)) ?? new Uint8Array())
-  const decoded = (text: unknown) => (typeof text === 'string' && fromBase64url(text)) || new Uint8Array()
+  const visit = c.get('body') as TypeOf<typeof Visit>
+  const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
   const [salt, accessKey] = [decoded(visit.salt), decoded(visit.accessKey)]
-  const handled = Array.isArray(visit.handled) ? visit.handled.map(decoded) : undefined
-  const isValid =
-    salt.length === MAILBOX_SALT_BYTES &&
-    (visit.accessKey === undefined || accessKey.length === SIZES.hash) &&
-    handled !== undefined &&
-    handled.length <= MAILBOX_DELETES_MAX &&
-    handled.every((id) => id.length === ENVELOPE_ID_BYTES)
-  if (!isValid)
-    return refuse(
-      c,
-      400,
-      'malformed',
-      'the body must be { "salt", "handled", "accessKey"?, "cursor"? }; see /openapi.json',
-    )
+  const handled = visit.handled.map(decoded)
   const { hash } = await passCheck(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
   if (visit.accessKey !== undefined) await mailbox.setAccess({ keys: [accessKey], strangers: false })

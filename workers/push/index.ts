@@ -6,7 +6,6 @@ import { ENDPOINT_LENGTH_MAX, isPushService, PUSH_SETTINGS } from '../../protoco
 import type { Subscription } from '../../protocol/push/subscription.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { objectIn, readAtMost } from '../core/request-body.ts'
 import { base64url, json, object, peerId, text } from '../core/schema.ts'
 import { mailboxQuery, OWNER, ownMailbox } from '../mail/index.ts'
 
@@ -27,6 +26,7 @@ export const push: EdgeFeature = {
       ...ofOwner,
       summary: 'Send an empty push when mail arrives while the owner is away',
       body: json('Of a `PushSubscription`', object({ endpoint: text({ maxLength: ENDPOINT_LENGTH_MAX }) })),
+      bytesMax: 2 * ENDPOINT_LENGTH_MAX,
       answers: { 204: { description: 'The subscription replaces the earlier one of this device' } },
       errors: { 404: ['no-such-mailbox'], 501: ['push-off'] },
       handler: subscribe,
@@ -55,9 +55,8 @@ async function publicKey(c: EdgeContext): Promise<Response> {
 async function subscribe(c: EdgeContext): Promise<Response> {
   const { PUSH_SECRET: secret, PUSH_SERVICES: services } = settingsOf(c)
   if (secret === undefined) return refuseOff(c)
-  const { endpoint } = objectIn((await readAtMost(c.req.raw, 2 * ENDPOINT_LENGTH_MAX)) ?? new Uint8Array())
-  const url = typeof endpoint === 'string' && URL.canParse(endpoint) ? new URL(endpoint) : undefined
-  if (url === undefined || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '')
+  const url = URL.parse((c.get('body') as { endpoint: string }).endpoint)
+  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '')
     return refuse(
       c,
       400,

@@ -57,7 +57,7 @@ export const recovery: EdgeFeature = {
         last: only('true'),
         replace: described('Without it, an object that has data keeps it', only('true')),
       },
-      body: json('The `content` of a page', { type: 'object' }),
+      body: bytes('The `content` of a page. The object checks it', JSON_TYPE),
       bytesMax: PAGE_BYTES_MAX,
       answers: done,
     }),
@@ -125,10 +125,10 @@ async function readPage(c: EdgeContext, ask: Ask): Promise<Response> {
 
 async function writePage(c: EdgeContext, ask: Ask): Promise<Response> {
   const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
-  const bytes = await readAtMost(c.req.raw, PAGE_BYTES_MAX)
-  if (bytes === undefined)
+  const content = await readAtMost(c.req.raw, PAGE_BYTES_MAX)
+  if (content === undefined)
     return refuse(c, 413, 'too-large', `the body must have at most ${PAGE_BYTES_MAX} bytes`)
-  const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes }
+  const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
   return change(c, ask, { kind: 'write', ...write }, (state) => state === restore)
 }
 

@@ -9,13 +9,12 @@ import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse, wasRefused } from '../refusal.ts'
-import { objectIn, readAtMost } from '../request-body.ts'
-import { bytes, described, json, list, networkName, object, text } from '../schema.ts'
+import { readAtMost } from '../request-body.ts'
+import { bytes, described, json, list, networkName, object, type TypeOf, text } from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
 /** Subprotocols are a header of the upgrade, and Cloudflare allows 128 KB of headers. */
 const OPEN_BYTES_MAX = 128_000
-const SUBPROTOCOL = /^[!-~]+$/
 const EVENT_STREAM = 'text/event-stream'
 /** Asks proxies to pass each event on at once. */
 const STREAM_HEADERS = {
@@ -24,6 +23,10 @@ const STREAM_HEADERS = {
   'X-Accel-Buffering': 'no',
 }
 
+const TunnelledSocket = object({
+  path: described('With its query, as in `v1/rooms/lobby?network=default`', text()),
+  subprotocols: list(text({ pattern: '^[!-~]+$' })),
+})
 const query = { network: networkName }
 
 export const tunnelRoutes: Routes = {
@@ -33,13 +36,8 @@ export const tunnelRoutes: Routes = {
     description: 'See protocol/core/tunnel/events.ts for the events.',
     priority: 'high',
     query,
-    body: json(
-      'The socket to open',
-      object({
-        path: described('With its query, as in `v1/rooms/lobby?network=default`', text()),
-        subprotocols: list(text()),
-      }),
-    ),
+    body: json('The socket to open', TunnelledSocket),
+    bytesMax: OPEN_BYTES_MAX,
     answers: { 200: bytes('The events of the socket. If it is refused, they say why', EVENT_STREAM) },
     errors: { 400: ['malformed'] },
     handler: openTunnel,
@@ -57,7 +55,7 @@ export const tunnelRoutes: Routes = {
 }
 
 async function openTunnel(c: EdgeContext): Promise<Response> {
-  const upgrade = await upgradeOf(c)
+  const upgrade = upgradeOf(c)
   const answer = upgrade && (await c.get('fetchSelf')(upgrade))
   if (!answer?.webSocket) {
     await answer?.body?.cancel()
@@ -67,12 +65,10 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
   return c.body(new Tunnel(answer.webSocket, inbox).events, 200, STREAM_HEADERS)
 }
 
-/** Returns the request that the client's WebSocket would have made, or undefined if the body is invalid. */
-async function upgradeOf(c: EdgeContext): Promise<Request | undefined> {
+/** Returns the request that the client's WebSocket would have made, or undefined if the path is not below /v1/. */
+function upgradeOf(c: EdgeContext): Request | undefined {
   const { raw } = c.req
-  const { path, subprotocols } = objectIn((await readAtMost(raw, OPEN_BYTES_MAX)) ?? new Uint8Array())
-  if (typeof path !== 'string' || !Array.isArray(subprotocols)) return undefined
-  if (!subprotocols.every((each) => typeof each === 'string' && SUBPROTOCOL.test(each))) return undefined
+  const { path, subprotocols } = c.get('body') as TypeOf<typeof TunnelledSocket>
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
   if (!url.pathname.startsWith('/v1/')) return undefined
   const headers = new Headers(raw.headers)
