@@ -14,11 +14,11 @@ import {
   PUBLICATION_BYTES_MAX,
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { ACCESS_KEY_BYTES, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import type { PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import { ACCESS_KEY_BYTES, type PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { leaseRoute } from '../core/access/authorization.ts'
 import { admissionContext } from '../core/admission-context.ts'

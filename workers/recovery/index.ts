@@ -18,7 +18,19 @@ import {
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
-import { count, described, json, list, networkName, object, oneOf, only, text } from '../core/schema.ts'
+import {
+  bytes,
+  count,
+  described,
+  JSON_TYPE,
+  json,
+  list,
+  networkName,
+  object,
+  oneOf,
+  only,
+  text,
+} from '../core/schema.ts'
 
 type Ask = (question: RecoveryQuestion) => Promise<string | undefined>
 type Objects = Namespace<{ askFeature(feature: 'recovery', question: RecoveryQuestion): ReturnType<Ask> }>

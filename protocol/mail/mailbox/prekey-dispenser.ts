@@ -3,19 +3,12 @@
 
 import { FULL, type Rate, take } from '../../core/rate-limit/token-bucket.ts'
 import {
-  MAILBOX_ACCESS_KEYS_MAX,
   MAILBOX_DRAWS_BURST,
   MAILBOX_DRAWS_PER_SECOND,
   MAILBOX_PREKEYS_LOW,
   MAILBOX_PREKEYS_MAX,
 } from './limits.ts'
-import {
-  ACCESS_KEY_BYTES,
-  type AccessRules,
-  type OneTimePrekey,
-  type OwnerStore,
-  type SenderKind,
-} from './types.ts'
+import type { OneTimePrekey, OwnerStore, SenderKind } from './types.ts'
 
 /** One-time prekeys in one publication. The mailbox keeps those of two. */
 const ONE_TIME_MAX = MAILBOX_PREKEYS_MAX / 2
@@ -74,10 +67,4 @@ export class PrekeyDispenser {
     if (paid.ok && kind === 'stranger') this.#strangersPaidUntilMs = paid.paidUntilMs
     return { ...drawn, left, few: left <= MAILBOX_PREKEYS_LOW }
   }
-}
-
-/** Returns undefined if there are too many keys, or if a key has the wrong length. */
-export function accessRules({ keys, strangers }: AccessRules): AccessRules | undefined {
-  if (keys.length > MAILBOX_ACCESS_KEYS_MAX) return undefined
-  return keys.every((key) => key.length === ACCESS_KEY_BYTES) ? { keys, strangers } : undefined
 }

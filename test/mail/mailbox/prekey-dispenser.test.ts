@@ -1,7 +1,7 @@
-// Giving out prekeys: each once, and slowly to unknown senders. Also the access rules that an owner can set.
+// Giving out prekeys: each once, and slowly to unknown senders.
 
 import { describe, expect, it } from 'vitest'
-import { accessRules, PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
+import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
 
 const HEAD = Uint8Array.of(1, 2, 3)
@@ -58,15 +58,4 @@ describe('prekey dispenser', () => {
     drawn.publish({ head: HEAD, oneTime: prekeys(1) })
     expect(drawn.draw('stranger', 0)?.oneTime).toBeDefined()
   })
-})
-
-it('access rules: have up to four keys of 32 bytes', () => {
-  const keys = (count: number, length = 32) => Array.from({ length: count }, () => new Uint8Array(length))
-  for (const count of [0, 1, 4]) {
-    const rules = { keys: keys(count), strangers: count === 1 }
-    expect(accessRules(rules)).toEqual(rules)
-  }
-  expect(accessRules({ keys: keys(5), strangers: true })).toBeUndefined()
-  for (const length of [0, 31, 33])
-    expect(accessRules({ keys: keys(1, length), strangers: true })).toBeUndefined()
 })
