@@ -42,7 +42,8 @@ it('directory: fills the layers evenly, and lists at most 24 hops', async () => 
 it('directory: states the autonomous system itself, and gives one a third of a layer', async () => {
   const [first, second] = [newPeer(), newPeer()]
   const layerOf = async (peer: Uint8Array, asn: number) =>
-    (await post('asn', 'hops', peer, { ...APPLICATION, layer: 'entry', asn: 1 }, asn)).body.layer
+    (await post('asn', 'hops', peer, { ...APPLICATION, layer: 'entry' }, asn)).body.layer
+  expect((await post('asn', 'hops', first, { ...APPLICATION, asn: 1 }, 64_500)).status).toBe(400)
   expect([
     await layerOf(first, 64_500),
     await layerOf(second, 64_500),

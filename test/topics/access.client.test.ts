@@ -107,3 +107,18 @@ it('lease: is renewed at a child object, and the topic closes when the access en
     ['closed', 'not-allowed', true],
   ])
 })
+
+it('closed edge: a tag cannot turn an allowed topic into another one', async () => {
+  const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
+  const seen: string[] = []
+  const socket = new RelaySocket(
+    host.edges,
+    // With an empty tag, the object of the topic `acme/chat` has the same name as this one would have.
+    { name: 'chat', tag: '/acme' },
+    { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
+  )
+  onTestFinished(() => socket.close())
+  socket.give({ kind: 'start' })
+  await expect.poll(() => seen[0]).toBeDefined()
+  expect(seen).toEqual(['refused'])
+})

@@ -35,12 +35,12 @@ const APPLICATION_BYTES_MAX = 20_000
 export const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
 const layer = oneOf(LAYERS)
-const records = described(
-  'Signed keys (protocol/private/crypto/hop-record.ts)',
-  list(base64urlOf(HOP_RECORD_BYTES), { minItems: 1, maxItems: RECORDS_MAX }),
+const signedKey = described(
+  'A signed key (protocol/private/crypto/hop-record.ts)',
+  base64urlOf(HOP_RECORD_BYTES),
 )
 const ListedHop = object(
-  { id: peerId, layer, asn: count, country: text(), users: count, recordsAtMs: ms, records },
+  { id: peerId, layer, asn: count, country: text(), users: count, recordsAtMs: ms, records: list(signedKey) },
   'ListedHop',
 )
 const stored = described('Ids of envelopes that hops have put into mailboxes', list(base64url))
@@ -76,7 +76,7 @@ export const directoryRoutes: Routes = {
       object({
         layer: optional(layer),
         users: integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
-        records,
+        records: list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
       }),
     ),
     bytesMax: APPLICATION_BYTES_MAX,

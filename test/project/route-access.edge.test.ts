@@ -1,0 +1,296 @@
+// The access table: every route and socket against every kind of caller.
+//
+// The routes come from their definitions, so a new route fails here until it has a line in POLICY. The expectations are written by hand,
+// from docs/guides/access.md and SECURITY.md. They must never be derived from `Route.access`.
+
+import { describe, expect, it } from 'vitest'
+import { type Access, createToken } from '../../client/token.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { mailSubprotocols } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import type { Route } from '../../workers/core/feature.ts'
+import { helloOf } from '../mail/socket.edge.ts'
+import { ADMIN, ADMIN_TOKEN } from '../support/edge/admin.ts'
+import { joinOf, newPeer } from '../support/edge/socket.ts'
+import { passFor } from '../support/passes.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { isSocket, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
+
+const POLICY = {
+  everyone: [
+    'GET /health',
+    'GET /openapi.json',
+    'GET /v1/address',
+    'GET /v1/bootstrap',
+    'GET /v1/drain',
+    'GET /v1/push',
+    'POST /v1/passes',
+    'GET /compat/peerjs',
+    'GET /compat/peerjs/:key/id',
+    // The socket in a tunnel passes the check of its own route.
+    'POST /v1/tunnels',
+    'POST /v1/tunnels/events',
+    'GET /network/events',
+    'GET /network/health',
+    'GET /network/queue/stats',
+    'GET /network/topology',
+  ],
+  totals: [],
+  viewer: [
+    'GET /metrics',
+    'GET /network/figures',
+    'GET /network/peer/:id',
+    'GET /network/private',
+    'GET /network/topics',
+  ],
+  admin: [
+    'GET /network/audit',
+    'GET /network/blacklist',
+    'POST /network/blacklist',
+    'DELETE /network/blacklist/:id',
+    'POST /network/alerts/test',
+    'DELETE /v1/agreements/:room',
+    'GET /v1/backup/objects',
+    'GET /v1/backup/storage',
+    'PUT /v1/backup/storage',
+    'POST /v1/backup/storage',
+    'DELETE /v1/backup/storage',
+    'PUT /v1/drain',
+    'DELETE /v1/drain',
+  ],
+  room: [
+    'GET /v1/rooms/:room',
+    'POST /v1/rooms/:room/lease',
+    'GET /v1/topics/:room',
+    'POST /v1/topics/:room/lease',
+    'GET /v1/agreements/:room',
+    'POST /v1/agreements/:room/lease',
+  ],
+  join: [
+    'GET /v1/documents/:id',
+    'POST /v1/documents/:id/lease',
+    'POST /v1/documents/sync',
+    'GET /v1/turn',
+    'POST /v1/attempts',
+  ],
+  mailboxOwner: [
+    'GET /v1/mailboxes/:id',
+    'POST /v1/mailboxes/:id/lease',
+    'PUT /v1/mailboxes/:id/access',
+    'PUT /v1/mailboxes/:id/prekeys',
+    'GET /v1/mailboxes/:id/messages',
+    'DELETE /v1/mailboxes/:id/messages/:ids',
+    'PUT /v1/mailboxes/:id/push',
+    'DELETE /v1/mailboxes/:id/push',
+  ],
+  mailSender: [
+    'GET /v1/mailboxes/:id/devices',
+    'GET /v1/mailboxes/:id/prekeys',
+    'POST /v1/mailboxes/:id/messages',
+    'GET /v1/private/hops',
+  ],
+  mail: ['POST /v1/private/hops', 'POST /v1/private/mailbox', 'POST /v1/private/mailboxes/:id'],
+  dhtReader: [
+    'GET /v1/dht/records/:key',
+    'GET /v1/dht/peers/:target',
+    'GET /v1/dht/providers/:key',
+    'GET /routing/v1/providers/:cid',
+    'GET /routing/v1/peers/:peer',
+    'GET /routing/v1/dht/closest/peers/:key',
+    'GET /routing/v1/ipns/:name',
+    // IPFS tools have no pass. The record has a signature.
+    'PUT /routing/v1/ipns/:name',
+  ],
+  dht: ['PUT /v1/dht/records/:key', 'POST /v1/dht/providers', 'POST /v1/dht/providers/:key'],
+  compat: [
+    'GET /compat/y-websocket/:room',
+    'GET /compat/y-webrtc',
+    'GET /compat/tracker',
+    'GET /compat/peerjs/peerjs',
+    'GET /parties/:server/:room/*',
+    'POST /parties/:server/:room/*',
+    'PUT /parties/:server/:room/*',
+    'DELETE /parties/:server/:room/*',
+  ],
+} satisfies Record<string, readonly string[]>
+type Policy = keyof typeof POLICY
+
+/** All names under which the requests of this table appear in `rooms` and `readOnly`. */
+const NAMES = ['stage', 'compat/y-webrtc', 'compat/tracker', 'compat/peerjs/ada', 'parties/chat/stage']
+const PEER = newPeer()
+
+interface Caller {
+  /** Whose pass it shows, and for which network. */
+  readonly pass?: readonly [peer: Uint8Array, network?: string]
+  readonly access?: Access
+  readonly secret?: string
+  readonly headers?: Readonly<Record<string, string>>
+}
+
+const PUBLIC: readonly Policy[] = ['everyone']
+const OF_PEERS: readonly Policy[] = ['room', 'join', 'mailboxOwner', 'mailSender', 'mail', 'dhtReader', 'dht']
+const OF_USERS: readonly Policy[] = [...PUBLIC, ...OF_PEERS, 'compat']
+const OF_ANYONE: readonly Policy[] = [...PUBLIC, 'totals', 'mailSender', 'dhtReader', 'compat']
+const except = (...policies: readonly Policy[]) => OF_USERS.filter((policy) => !policies.includes(policy))
+const user = (access: Access): Caller => ({ pass: [PEER], access })
+
+type Row = readonly [title: string, caller: Caller, admitted: readonly Policy[]]
+
+const CLOSED_EDGE: readonly Row[] = [
+  ['nothing', {}, PUBLIC],
+  ['a pass without a token', { pass: [PEER] }, PUBLIC],
+  ['a token without a pass', { access: {} }, [...PUBLIC, 'compat']],
+  ['a token with another secret', { ...user({}), secret: `not ${TOKEN_SECRET}` }, PUBLIC],
+  ['an expired token', user({ expiresAt: new Date(Date.now() - 1_000) }), PUBLIC],
+  ['the token of a revoked user', user({ userId: 'revoked' }), PUBLIC],
+  ['a token without limits', user({}), OF_USERS],
+  ['a pass for another network', { pass: [PEER, 'other'], access: {} }, [...PUBLIC, 'compat']],
+  ['a token for another network', user({ networks: ['other'] }), PUBLIC],
+  ['a token for this network', user({ networks: ['def*'] }), OF_USERS],
+  ['a token for these rooms', user({ rooms: NAMES }), OF_USERS],
+  ['a token for other rooms', user({ rooms: ['stag', 'stage/*', 'other-*'] }), except('room', 'compat')],
+  ['a token that only reads these rooms', user({ readOnly: NAMES }), except('compat')],
+  ['a token that only reads other rooms', user({ readOnly: ['other'] }), OF_USERS],
+  ['no rights', user({ rights: [] }), PUBLIC],
+  [
+    'all rights but join',
+    user({ rights: ['send', 'presence', 'mail', 'dht'] }),
+    except('room', 'join', 'compat'),
+  ],
+  ['all rights but send', user({ rights: ['join', 'presence', 'mail', 'dht'] }), except('compat')],
+  ['all rights but presence', user({ rights: ['join', 'send', 'mail', 'dht'] }), OF_USERS],
+  [
+    'all rights but mail',
+    user({ rights: ['join', 'send', 'presence', 'dht'] }),
+    except('mailboxOwner', 'mailSender', 'mail'),
+  ],
+  ['all rights but dht', user({ rights: ['join', 'send', 'presence', 'mail'] }), except('dhtReader', 'dht')],
+  ['only the right join', user({ rights: ['join'] }), [...PUBLIC, 'room', 'join']],
+  ['only the right mail', user({ rights: ['mail'] }), [...PUBLIC, 'mailboxOwner', 'mailSender', 'mail']],
+  ['only the right dht', user({ rights: ['dht'] }), [...PUBLIC, 'dhtReader', 'dht']],
+  ["another peer's own pass", { pass: [newPeer()], access: {} }, except('mailboxOwner')],
+  ['a wrong admin token', { headers: { Authorization: `Bearer x${ADMIN_TOKEN}` } }, PUBLIC],
+  ['the admin token', { headers: ADMIN }, [...PUBLIC, 'totals', 'viewer', 'admin']],
+]
+
+const OPEN_EDGE: readonly Row[] = [
+  ['nothing', {}, OF_ANYONE],
+  ['a pass', { pass: [PEER] }, [...OF_ANYONE, ...OF_PEERS]],
+  ['a pass for another network', { pass: [PEER, 'other'] }, OF_ANYONE],
+  ["another peer's own pass", { pass: [newPeer()] }, [...OF_ANYONE, ...except('mailboxOwner')]],
+  ['the admin token', { headers: ADMIN }, [...OF_ANYONE, 'viewer', 'admin']],
+]
+
+async function requestBy(
+  at: string,
+  { pass, access, secret = TOKEN_SECRET, headers }: Caller,
+  room = 'stage',
+) {
+  const token = access && (await createToken(secret, access))
+  const shown =
+    (pass ? await passFor(pass[0], { network: pass[1] }) : '') + (token ? `.${toBase64url(utf8(token))}` : '')
+  const offered = at.includes('mailboxes')
+    ? mailSubprotocols(helloOf(), shown)
+    : joinSubprotocols(joinOf(pass?.[0]), shown)
+  const credentials = isSocket(ROUTES[at] as Route)
+    ? { 'Sec-WebSocket-Protocol': offered.join(', ') }
+    : shown && { Authorization: `Bearer ${shown}` }
+  const id = at.includes('documents') ? 'A'.repeat(43) : peerIdText(PEER)
+  const keys = { key: id, target: id, cid: id, peer: id, name: id }
+  return requestOf(at, {
+    path: { ...keys, id, room, ids: 'A'.repeat(22), server: 'chat' },
+    query: { id: 'ada', ...(token && { token }) },
+    headers: { ...credentials, ...headers },
+  })
+}
+
+/** Bodies are checked after the caller, and have a table of their own. */
+const changes = { body: { description: 'Not checked here' } }
+const edgeWith = (vars: object, authorize?: () => Access) =>
+  probeEdge({ ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars }, { changes, ...(authorize && { authorize }) })
+const closedEdge = edgeWith({ TOKEN_SECRET, TOKENS_REVOKED: 'revoked' })
+const REFUSALS = /^(not-allowed|pass-\w+|admin-missing|admin-wrong)$/
+
+async function expectAdmitted(ask: typeof closedEdge, caller: Caller, admitted: readonly Policy[]) {
+  const wrong: string[] = []
+  for (const [policy, routes] of Object.entries(POLICY))
+    for (const at of routes) {
+      const { code } = await ask(await requestBy(at, caller))
+      if (admitted.includes(policy as Policy) ? code !== 'reached' : !REFUSALS.test(code))
+        wrong.push(`${at}: ${code}`)
+    }
+  expect(wrong).toEqual([])
+}
+
+it('access table: has each route exactly once', () => {
+  expect(Object.values(POLICY).flat().sort()).toEqual(Object.keys(ROUTES).sort())
+})
+
+describe.each([
+  ['closed edge', closedEdge, CLOSED_EDGE],
+  ['open edge', edgeWith({}), OPEN_EDGE],
+  [
+    'open edge with NETWORK_VIEW=open',
+    edgeWith({ NETWORK_VIEW: 'open' }),
+    [['nothing', {}, [...OF_ANYONE, 'viewer']]],
+  ],
+] as const)('access table, %s', (_, ask, rows) => {
+  it.each<Row>(rows)(
+    'a caller with %s reaches exactly the routes that the policy names',
+    (_, caller, admitted) => expectAdmitted(ask, caller, admitted),
+  )
+})
+
+describe('access table, with an authorize hook', () => {
+  const limited: Access = { rooms: ['other'], rights: ['join', 'send'] }
+  const admitted: readonly Policy[] = [...PUBLIC, 'join']
+
+  it("the hook's limits apply as those of a token do", () =>
+    expectAdmitted(
+      edgeWith({}, () => limited),
+      { pass: [PEER] },
+      admitted,
+    ))
+
+  it("fields that the hook leaves undefined keep the token's limits", async () => {
+    const fields = ['networks', 'rooms', 'readOnly', 'rights', 'expiresAt']
+    const ask = edgeWith({ TOKEN_SECRET }, () => Object.fromEntries(fields.map((name) => [name, undefined])))
+    await expectAdmitted(ask, user(limited), admitted)
+    await expectAdmitted(ask, user({ networks: ['other'] }), PUBLIC)
+    await expectAdmitted(ask, user({ readOnly: NAMES }), except('compat'))
+  })
+})
+
+it.each<readonly [Access, number, number]>([
+  [{}, 0, 0],
+  [{ readOnly: ['st*'] }, DENIED.send, 0],
+  [{ rights: ['join', 'presence', 'mail', 'dht'] }, DENIED.send, DENIED.send],
+  [{ rights: ['join', 'send', 'mail', 'dht'] }, DENIED.presence, DENIED.presence],
+])(
+  'leases of a user with %j deny the same when a socket opens and when it renews',
+  async (access, inRoom, elsewhere) => {
+    for (const at of [...POLICY.room, ...POLICY.join]) {
+      const { denied } = await closedEdge(await requestBy(at, user(access)))
+      expect([at, denied]).toEqual([at, POLICY.room.includes(at) ? inRoom : elsewhere])
+    }
+  },
+)
+
+it.each([
+  ['waypost/group/a', 'join', 'dht'],
+  ['waypost/members/a', 'join', 'dht'],
+  ['waypost/mesh', 'dht', 'join'],
+  ['waypost/agreement', 'dht', 'join'],
+] as const)(
+  'the hidden room %s needs the right %s, ignores `rooms`, and states the rights of its members',
+  async (room, needed, other) => {
+    const enter = async (right: 'join' | 'dht') =>
+      closedEdge(await requestBy('GET /v1/rooms/:room', user({ rooms: [], rights: [right] }), room))
+    expect((await enter(other)).code).toBe('not-allowed')
+    const { code, denied = 0 } = await enter(needed)
+    expect([code, denied & DENIED.send, denied & DENIED.mail]).toEqual(['reached', DENIED.send, DENIED.mail])
+  },
+)

@@ -1,0 +1,66 @@
+// An edge with the real routes and checks, whose handlers only report that they were reached. The tables of routes use it, so that they
+// can call every route, even those that erase data.
+
+import { createExecutionContext } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { createEdge } from '../../workers/core/edge.ts'
+import type { Authorize, EdgeContext, Route } from '../../workers/core/feature.ts'
+import { withCore } from '../../workers/core/index.ts'
+import { socketRefusalOf } from '../../workers/core/refusal.ts'
+import * as features from '../../workers/features.ts'
+
+const all = withCore({ ...features, parties: features.parties.configure?.({ Chat: {} }) ?? features.parties })
+
+/** By method and path. */
+export const ROUTES: Readonly<Record<string, Route>> = Object.assign({}, ...all.map(({ routes }) => routes))
+
+export const isSocket = (route: Route) => 101 in route.answers && !(200 in route.answers)
+
+export interface Outcome {
+  /** `reached`, or the code of the refusal. */
+  readonly code: string
+  /** The rights that the caller's lease denies. */
+  readonly denied?: number | undefined
+}
+
+export function probeEdge(vars: object, options: { changes?: Partial<Route>; authorize?: Authorize } = {}) {
+  const handler = (c: EdgeContext) => c.json({ code: 'reached', denied: c.get('lease')?.denied })
+  const probed = all.map((feature) => {
+    const routes = Object.entries(feature.routes ?? {})
+    return {
+      ...feature,
+      routes: Object.fromEntries(
+        routes.map(([at, route]) => [at, { ...route, ...options.changes, handler }]),
+      ),
+    }
+  })
+  const edge = createEdge(probed, options.authorize)
+  const bindings = { ...env, ...vars }
+  return async (request: Request): Promise<Outcome> => {
+    const response = await edge.fetch(request, bindings as never, createExecutionContext())
+    response.webSocket?.accept()
+    if (response.status === 101) return { code: socketRefusalOf(response) ?? 'opened' }
+    const body = await response.json<Outcome & { error?: Outcome }>()
+    return body.error ?? body
+  }
+}
+
+export interface Parts {
+  readonly path: Readonly<Record<string, string>>
+  readonly query?: Readonly<Record<string, string>> | string[][]
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: string | undefined
+}
+
+export function requestOf(at: string, { path, query = {}, headers = {}, body }: Parts): Request {
+  const [method = '', pattern = ''] = at.split(' ')
+  const filled = pattern
+    .replace('/*', '')
+    .replace(/:(\w+)/g, (_, name) => encodeURIComponent(path[name] ?? ''))
+  const upgrade = isSocket(ROUTES[at] as Route) ? { Upgrade: 'websocket' } : {}
+  return new Request(`https://edge.example${filled}?${new URLSearchParams(query)}`, {
+    method,
+    headers: { 'Content-Type': 'application/json', ...upgrade, ...headers },
+    body: body ?? null,
+  })
+}
