@@ -35,7 +35,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
     peers.push(peer)
     await peer.join(name)
   }
-  const direct = (peer: Waypost) => peer.status().report.links.filter(({ via }) => via === 'direct').length
+  const direct = (peer: Waypost) => peer.status().links.filter(({ via }) => via === 'direct').length
   await expect.poll(() => peers.map(direct)).toEqual(peers.map(() => peers.length - 1))
   return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
 }

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { hostOf } from '../../client/core/features/feature-registry.ts'
+import type { FeatureStatus } from '../../client/core/types.ts'
 import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
@@ -26,8 +27,8 @@ async function enterLobby(access: Access) {
 it('closed edge: a user who shares a room with a subscriber, but may not open the topic, cannot become its neighbour', async () => {
   const [ada, bob, eve] = [await enterLobby({}), await enterLobby({}), await enterLobby({ rooms: ['lobby'] })]
   await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
-  await expect.poll(() => ada.status().report.connections?.overlays[0]?.neighbours).toBe(1)
-  await expect.poll(() => eve.status().report.links.find(({ peer }) => peer === ada.id)?.via).toBe('direct')
+  await expect.poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours).toBe(1)
+  await expect.poll(() => eve.status().links.find(({ peer }) => peer === ada.id)?.via).toBe('direct')
 
   const host = hostOf(eve, 'connections')
   const answers: string[] = []

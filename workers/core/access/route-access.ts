@@ -29,14 +29,10 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
 
 async function admitCaller(
   c: EdgeContext,
-  { right, anonymous = false, owner }: PeerAccess,
+  { right, anonymous, owner }: PeerAccess,
   isSocket: boolean,
 ): Promise<HttpRefusal | undefined> {
-  if (typeof anonymous === 'function' ? anonymous(c) : anonymous) {
-    if (accessMode(c) === 'open') return undefined
-    // Nobody could renew the lease of such a socket.
-    if (isSocket) return notAllowed('a closed edge accepts no anonymous sockets')
-  }
+  if (anonymous && accessMode(c) === 'open') return undefined
   const room = c.req.param('room')
   const caller = isSocket
     ? await authenticateSocket(c, right, owner?.(c), room)
@@ -44,7 +40,7 @@ async function admitCaller(
   if (!('pass' in caller)) return caller
   const { pass, token } = caller
   const lease = await leaseFor(c, pass.subject, token, right, room)
-  if (typeof lease === 'string') return notAllowed(lease)
+  if (typeof lease === 'string') return [403, 'not-allowed', lease, { detail: lease }]
   const retryAfterMs = peerWaitMs(c, pass.subject)
   if (retryAfterMs > 0)
     return [429, 'rate-limited', 'too many requests from this peer; try again later', { retryAfterMs }]
@@ -55,5 +51,3 @@ async function admitCaller(
   c.set('lease', lease)
   return undefined
 }
-
-const notAllowed = (reason: string): HttpRefusal => [403, 'not-allowed', reason, { detail: reason }]
