@@ -5,10 +5,12 @@ import { mkdirSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { FREE_PLAN, type Usage } from '../protocol/testing/ledger.ts'
 import { CommandError } from './command-error.ts'
 import { devRoutes } from './dev-routes.ts'
 import { DEV_VARS, keepDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
+import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
 
@@ -24,11 +26,20 @@ export interface DevOptions {
   readonly folder: string | undefined
   readonly port: number | undefined
   readonly isShared: boolean
+  /** Runs the edge in the production-like mode. */
+  readonly isCloud: boolean
 }
 
-export async function dev(project: Project, { folder, port, isShared }: DevOptions): Promise<void> {
+export async function dev(project: Project, { folder, port, isShared, isCloud }: DevOptions): Promise<void> {
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
+  // Bare workerd starts much faster than wrangler, but has no files and no other bindings.
+  const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
+  if (isCloud && !isBare)
+    throw new CommandError(
+      '`--cloud` cannot serve a built folder, functions or a wrangler configuration.',
+      'Run it in an empty folder, and connect your application to the URL that it prints.',
+    )
   if (keepDevVars(project.folder))
     process.stdout.write(`The secrets of the local edge are in ${DEV_VARS}. Keep that file out of git.\n`)
   const stopped = stopSignal()
@@ -39,11 +50,9 @@ export async function dev(project: Project, { folder, port, isShared }: DevOptio
     await Promise.race([stopped, tool.ended])
     return tool.stop()
   }
-  // Bare workerd starts much faster than wrangler, but has no files and no other bindings.
-  const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
   const edgePort = await choosePort(port)
   const started = isBare
-    ? startBuiltEdge(project, edgePort)
+    ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
     : startWrangler(project, edgePort, await wranglerOptions(project, site, isShared && !usesVite))
   const edge = await Promise.race([stopped, started])
   if (!edge) return
@@ -124,6 +133,26 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const { folder } = project
   const stateFolder = project.ownFolder('state')
   return startLocalEdge({ project: folder, port, stateFolder, vars: readDevVars(folder) })
+}
+
+async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
+  const { controls, close } = await startMiniflareEdge({
+    port,
+    stateFolder: project.ownFolder('state'),
+    vars: readDevVars(project.folder),
+    cloud: { evictionsPerSecond: 0.3 },
+  })
+  const stop = async () => {
+    const meters = await controls.meters()
+    const line = ([name, limit]: [string, number]) =>
+      `  ${name.padEnd(16)} ${Math.ceil(meters[name as keyof Usage])} of ${limit.toLocaleString('en-US')}\n`
+    process.stdout.write(
+      `\nThis session's share of the Free plan's day:\n${Object.entries(FREE_PLAN).map(line).join('')}`,
+    )
+    await close()
+  }
+  // Miniflare restarts workerd if it crashes.
+  return { port, ended: new Promise(() => {}), stop }
 }
 
 async function wranglerOptions(

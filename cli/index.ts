@@ -17,6 +17,7 @@ const USAGE = `Usage: npx waypost <command>
   dev [folder] [--port 8787]         Run your site, its functions and the edge on this machine.
                                      With a built folder, serve it as a deploy would.
                                      --port is the port of the edge. With --host, other devices of your network can open the app
+  dev --cloud                        Run the edge as on Cloudflare: short-lived isolates, evictions, quotas and billing meters
   deploy [folder] [--dry-run]        Put them on your Cloudflare account. Without a folder, Vite builds the site
   drain <url> [--undo]               Send the clients of this edge to their next one, or let them return
   doctor [url]                       Say why peers do not connect
@@ -32,6 +33,7 @@ const OPTIONS = {
   react: { type: 'boolean' },
   example: { type: 'string' },
   port: { type: 'string' },
+  cloud: { type: 'boolean' },
   host: { type: 'boolean' },
   'dry-run': { type: 'boolean' },
   undo: { type: 'boolean' },
@@ -71,6 +73,7 @@ async function run(): Promise<void> {
       return dev(new Project('.'), {
         folder: argument,
         port: portOf(values.port),
+        isCloud: values.cloud === true,
         isShared: values.host === true,
       })
     }

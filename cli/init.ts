@@ -13,7 +13,7 @@ import type { Project } from './project.ts'
 const PACKAGE = fileURLToPath(new URL('../../', import.meta.url))
 
 /** Installed in the versions that Waypost itself is tested with. Exact versions, because npm on an old Node would choose older packages. */
-const TOOLS = ['node', 'vite', 'wrangler']
+const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
 /** npm runs the install scripts of these packages only if the application says so. */
 const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }

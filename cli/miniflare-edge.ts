@@ -98,10 +98,12 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
       'deploy',
       'setLimits',
     ] as const
-    const afterPings = (method: keyof Controls) => async (argument?: unknown) => {
-      await Promise.all(pings)
-      return argument === undefined ? send(method) : send(method, argument)
-    }
+    const afterPings =
+      (method: keyof Controls) =>
+      async (...args: unknown[]) => {
+        await Promise.all(pings)
+        return send(method, ...args.filter((each) => each !== undefined))
+      }
     const controls = Object.fromEntries(
       methods.map((name) => [name, afterPings(name)]),
     ) as unknown as Controls

@@ -37,10 +37,11 @@ export interface RequestRecord {
 
 export interface Controls {
   /**
-   * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients stay connected. They keep their
-   * own clocks, so what they sign afterwards looks old to the edge: start a new edge for the next test.
+   * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients count as having sent their
+   * pings, unless `assumePings` is false. They keep their own clocks, so what they sign afterwards looks old to the edge: start a new
+   * edge for the next test.
    */
-  advance(ms: number): Promise<void>
+  advance(ms: number, options?: { readonly assumePings?: boolean }): Promise<void>
   /** Returns what Cloudflare would bill since the start or the last `resetMeters()`. Waits for object calls that are in progress. */
   meters(): Promise<Meters>
   /** Sets the meters to zero and clears `requests()`. */

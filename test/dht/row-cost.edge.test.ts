@@ -1,10 +1,12 @@
 // The number of rows that DHT records write in a real shard. The platform bills each row.
 
 import { expect, it } from 'vitest'
-import { DHT_ROWS } from '../../scripts/cost/usage.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { headOf, keyOf, noise, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
 import { askShard, shardObject } from './shard-objects.edge.ts'
+
+/** A DHT record is a row, and its owner's quota another. Keys provided together are a row each, and two more for each shard. */
+const DHT_ROWS = { put: 2, providedToShard: 2 } as const
 
 const PREFIX = '0110'
 const NETWORK = 'rows'

@@ -5,15 +5,6 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'c
 import { describe, expect, it, vi } from 'vitest'
 import type { NetworkRegistry } from '../../durable-objects/network/network-registry.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import {
-  KNOWN_ROWS,
-  LETTER_BYTES,
-  LETTER_ROWS,
-  MAILBOX_BYTES,
-  OPENING_ROWS,
-  PREKEYS,
-  PUBLISHING_ROWS,
-} from '../../scripts/cost/usage.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { newPeer } from '../support/edge/socket.ts'
@@ -21,6 +12,20 @@ import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, type MailOwner, newOwner, publicationOf } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
+
+/** Rows written for a mail that arrives alone. */
+const LETTER_ROWS = { put: 1, delivered: 0, taken: 1 } as const
+/** Once for each mailbox: its network's registry stores that it exists. Its figures cost no row. */
+const KNOWN_ROWS = 1
+/** Once for each mailbox: its tables, its owner and its permissions. */
+const OPENING_ROWS = 10
+/** One-time prekeys of a publication. Each is a row. */
+const PREKEYS = 64
+const PUBLISHING_ROWS = 1 + PREKEYS
+/** The most bytes on disk for a mailbox with prekeys and without mail. */
+const MAILBOX_BYTES = 168_000
+/** The most bytes that a small mail adds, with its row. */
+const LETTER_BYTES = 4_700
 
 interface Rows {
   readonly statements: number

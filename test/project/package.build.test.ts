@@ -81,7 +81,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
-      /^dist\/edge\/(?:[\w-]+\.(?:js|d\.ts)|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^examples\/[\w./-]+$/,
       /^client\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md)$/,

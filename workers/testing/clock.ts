@@ -4,6 +4,7 @@
 // timer checks the clock at short intervals.
 
 const POLL_MS = 10
+const JUMPS_KEPT = 1_000
 
 export const system = {
   now: Date.now,
@@ -20,20 +21,25 @@ interface Timer {
 
 const timers = new Map<number, Timer>()
 let lastTimerId = 0
+const jumps = [{ systemMs: 0, aheadMs: 0 }]
 
 export const clock = {
   aheadMs: 0,
-  /** The time at which the last jump arrived. */
-  jumpedAtMs: 0,
+  /** When clients last count as having sent a ping, because they would have during a jump. */
+  assumedPingAtMs: 0,
   /** Called for each new timer. The function that it returns is called when the timer ends. */
   onTimer: (): (() => void) | undefined => undefined,
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
 
+  /** Returns what this clock showed at a time that workerd recorded. */
+  fromSystem: (atMs: number) =>
+    atMs + ((jumps.findLast(({ systemMs }) => systemMs <= atMs) ?? jumps[0])?.aheadMs ?? 0),
+
   /** Moves the clock, and gives the timers that became due the time to fire. */
   async jumpTo(atMs: number): Promise<void> {
     clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
-    clock.jumpedAtMs = Date.now()
+    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_KEPT) jumps.shift()
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
     for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
     // The others never fire, because their request has ended or their object was reset.

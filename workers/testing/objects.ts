@@ -195,10 +195,9 @@ function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
     object.ping = pair?.request
     set(pair)
   })
-  // A connected client would have kept sending pings during a jump of the clock.
   intercept(ctx, 'getWebSocketAutoResponseTimestamp', (get, socket: WebSocket) => {
     const pingedAt = get(socket) as Date | null
-    const atMs = Math.max(pingedAt ? pingedAt.getTime() + clock.aheadMs : 0, clock.jumpedAtMs)
+    const atMs = Math.max(pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0, clock.assumedPingAtMs)
     return atMs === 0 ? null : new Date(atMs)
   })
 }

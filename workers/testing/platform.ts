@@ -99,16 +99,18 @@ export class Platform implements Controls, Housekeeping {
     return response
   }
 
-  async advance(ms: number): Promise<void> {
+  async advance(ms: number, { assumePings = true } = {}): Promise<void> {
     await settle()
-    const untilMs = Date.now() + ms
-    for (let atMs = 0; atMs < untilMs; ) {
+    const aheadMs = clock.aheadMs + ms
+    do {
+      const untilMs = system.now() + aheadMs
       const alarms = Array.from(objects.values(), ({ alarmAtMs }) => alarmAtMs ?? untilMs)
-      atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
+      const atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
+      if (assumePings) clock.assumedPingAtMs = atMs
       await clock.jumpTo(atMs)
       await this.#catchUp()
       await settle()
-    }
+    } while (clock.aheadMs < aheadMs)
   }
 
   async meters(): Promise<Meters> {

@@ -2,7 +2,6 @@
 // statement, and for each alarm that is set.
 
 import { runInDurableObject } from 'cloudflare:test'
-import { ALARM_ROWS } from '../../../scripts/cost/usage.ts'
 
 type Cursor = SqlStorageCursor<Record<string, SqlStorageValue>>
 type Counted = Readonly<Record<'statements' | 'alarms', number>>
@@ -30,7 +29,7 @@ export async function meterOf(stub: DurableObjectStub): Promise<() => Promise<Co
   return () =>
     runInDurableObject(stub, () => {
       const statements = cursors.reduce((sum, { rowsWritten }) => sum + rowsWritten, 0)
-      const rows = { statements, alarms: alarms * ALARM_ROWS }
+      const rows = { statements, alarms }
       cursors.length = 0
       alarms = 0
       return rows
