@@ -5,7 +5,6 @@ import { mkdirSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { FREE_PLAN, type Usage } from '../protocol/testing/ledger.ts'
 import { CommandError } from './command-error.ts'
 import { devRoutes } from './dev-routes.ts'
 import { DEV_VARS, keepDevVars, readDevVars } from './dev-vars.ts'
@@ -18,6 +17,7 @@ import { writeWorker } from './worker-config.ts'
 const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
+const METERS_EVERY_MS = 10_000
 /** Vite would serve these, with `--host` to the whole network. */
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
@@ -142,14 +142,16 @@ async function startCloudEdge(project: Project, port: number): Promise<LocalEdge
     vars: readDevVars(project.folder),
     cloud: { evictionsPerSecond: 0.3 },
   })
-  const stop = async () => {
-    const meters = await controls.meters()
-    const line = ([name, limit]: [string, number]) =>
-      `  ${name.padEnd(16)} ${Math.ceil(meters[name as keyof Usage])} of ${limit.toLocaleString('en-US')}\n`
-    process.stdout.write(
-      `\nThis session's share of the Free plan's day:\n${Object.entries(FREE_PLAN).map(line).join('')}`,
-    )
-    await close()
+  let printed = ''
+  const timer = setInterval(async () => {
+    const { workerRequests, objectRequests, rowsWritten } = await controls.meters()
+    const line = `Billed so far: ${workerRequests} Worker requests, ${Math.ceil(objectRequests)} object requests, ${rowsWritten} rows written\n`
+    if (line !== printed) process.stdout.write(line)
+    printed = line
+  }, METERS_EVERY_MS)
+  const stop = () => {
+    clearInterval(timer)
+    return close()
   }
   // Miniflare restarts workerd if it crashes.
   return { port, ended: new Promise(() => {}), stop }

@@ -7,12 +7,14 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Meters, startEdge, type TestEdge } from '../../cli/test-edge.ts'
-import { connect as connectByRelay, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import { connect as connectDirectly } from '../../client/node.ts'
 import { createToken } from '../../client/token.ts'
 import { installClock, jump } from '../../test/support/jumping-clock.ts'
+import { connect as connectByRelay } from '../../test/support/relay-client.ts'
 
 const STEP_MS = 1_000
 const TOKEN_SECRET = 'a secret for measuring costs that no deployment has'
@@ -61,7 +63,7 @@ export class Simulation implements AsyncDisposable {
     const { closed, direct } = this.#setup
     const options = {
       ...(closed && { token: () => createToken(TOKEN_SECRET, { userId: user }) }),
-      ...(hasIdentity && { identity: { name: user, directory: this.#directory } }),
+      ...(hasIdentity && { identity: user, directory: this.#directory }),
     }
     const { url } = this.edge
     return direct ? connectDirectly(url, { ...options, tcp: false }) : connectByRelay(url, options)
