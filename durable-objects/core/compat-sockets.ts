@@ -1,95 +1,96 @@
-// The hibernating sockets of another library's clients in one object. Puts each frame through the guard, closes silent sockets, and
-// keeps a value for each socket during hibernation.
+// The sockets of another library's clients in one object. These clients do not know Waypost's frames, pings or leases, so they have
+// their own limits (protocol/core/compat/limits.ts) and their access has a fixed end. There is no timer: a socket that has expired or
+// gone silent is closed when the object next uses it.
 
-import { type CompatClient, compatClientOf } from '../../protocol/core/compat/client.ts'
+import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../protocol/core/compat/json.ts'
-import type { SocketLimits } from '../../protocol/core/compat/limits.ts'
-import { networkOfRoom } from '../../protocol/core/names.ts'
-import type { ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
+import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/compat/limits.ts'
+import { BucketTable } from '../../protocol/core/rate-limit/bucket-table.ts'
+import { KIB } from '../../protocol/core/units.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { SocketGuard } from './socket-guard.ts'
-import { answerClose, sendTo } from './websocket.ts'
+import { type Closure, type Newcomer, type SocketSettings, Sockets } from './sockets.ts'
+import { answerClose } from './websocket.ts'
 
-/** `refusal` is set if the object closed the socket. `code` is the close code. */
-type OnLeave<Saved> = (socket: WebSocket, saved: Saved, code: number, refusal?: RefusalCode) => void
-
-interface Attachment<Saved> extends CompatClient {
+export interface CompatState<Saved> {
   saved?: Saved
   heardAtMs: number
 }
 
+/** Raise this when `CompatState` changes, or what any object saves in it. */
+export const COMPAT_VERSION = 1
 /** The time of a socket's last frame is saved with this precision, as a share of its allowed silence. Saving is slow. */
 const HEARD_PRECISION = 0.2
 const decoder = new TextDecoder()
 
-export class CompatSockets<Saved> {
-  readonly #ctx: DurableObjectState
-  readonly #silenceMs: number
-  readonly #onLeave: OnLeave<Saved>
-  readonly #guard: SocketGuard
-  readonly #open = new Map<WebSocket, Attachment<Saved>>()
+export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
+  readonly #limits: SocketLimits
+  /** These two have a bucket for each address, or for each socket if addresses are not limited. */
+  readonly #floods: BucketTable
+  readonly #copies: BucketTable
+  readonly #ownSources = new WeakMap<WebSocket, string>()
 
-  /** The object's name must begin with its network. */
+  /** `onLeave` is called for sockets that have a saved value. */
   constructor(
     ctx: DurableObjectState,
-    env: ProtectionSettings,
+    env: SocketSettings,
     limits: SocketLimits,
-    onLeave: OnLeave<Saved>,
+    onLeave?: (socket: WebSocket, saved: Saved, closure: Closure) => void,
+    network?: string,
   ) {
-    this.#ctx = ctx
-    this.#silenceMs = limits.silenceMs
-    this.#onLeave = onLeave
-    const network = networkOfRoom(ctx.id.name ?? '')
-    this.#guard = new SocketGuard({ ctx, env, network, limits, refuse: this.refuse.bind(this) })
-    for (const socket of ctx.getWebSockets()) {
-      const attachment = socket.deserializeAttachment() as Attachment<Saved> | null
-      if (attachment !== null) this.#add(socket, attachment)
+    const { objectUnreadMax: unreadMax, silenceMs } = limits
+    const onClose = (socket: WebSocket, { saved }: CompatState<Saved>, closure: Closure) => {
+      if (saved !== undefined) onLeave?.(socket, saved, closure)
     }
+    super(ctx, env, { version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
+    this.#limits = limits
+    this.#floods = new BucketTable(limits.socketsMax)
+    this.#copies = new BucketTable(limits.socketsMax)
   }
 
-  get all(): readonly WebSocket[] {
-    return [...this.#open.keys()]
+  override admits(caller: SocketCaller): boolean {
+    return super.admits(caller) && this.all.size < this.#limits.socketsMax
   }
 
-  /** Answers with status 503 if the object or the client's address has too many sockets. */
-  accept(request: Request, onOpen?: (socket: WebSocket) => void): Response {
-    const attachment = { ...compatClientOf(request.url), heardAtMs: Date.now() }
-    if (!this.#guard.hasRoomFor(attachment)) {
-      for (const socket of this.#open.keys()) this.isAlive(socket)
-      if (!this.#guard.hasRoomFor(attachment)) return new Response(null, { status: 503 })
+  /** Returns a response with status 503 if the object or the client's address has too many sockets. */
+  accept(newcomer: Newcomer, onOpen?: (socket: WebSocket) => void): Response | undefined {
+    if (!this.admits(newcomer.caller)) {
+      for (const socket of this.all.keys()) this.isAlive(socket)
+      if (!this.admits(newcomer.caller)) return new Response(null, { status: 503 })
     }
-    const { 0: client, 1: socket } = new WebSocketPair()
-    this.#ctx.acceptWebSocket(socket)
-    socket.serializeAttachment(attachment)
-    this.#add(socket, attachment)
-    onOpen?.(socket)
-    return new Response(null, { status: 101, webSocket: client })
-  }
-
-  clientOf(socket: WebSocket): CompatClient {
-    return this.#open.get(socket) ?? {}
+    this.add(newcomer, { heardAtMs: Date.now() })
+    onOpen?.(newcomer.socket)
+    return undefined
   }
 
   savedOf(socket: WebSocket): Saved | undefined {
-    return this.#open.get(socket)?.saved
+    return this.of(socket)?.saved
   }
 
-  save(socket: WebSocket, saved: Saved): void {
-    const attachment = this.#open.get(socket)
-    if (attachment === undefined) return
-    attachment.saved = saved
-    socket.serializeAttachment(attachment)
+  keep(socket: WebSocket, saved: Saved): void {
+    const state = this.of(socket)
+    if (state !== undefined) state.saved = saved
+    this.save(socket)
   }
 
   /** Counts a frame against the socket's limits. Returns false if the frame must be dropped. */
   charge(socket: WebSocket, length: number): boolean {
-    const nowMs = Date.now()
-    const attachment = this.#open.get(socket)
-    if (attachment !== undefined && nowMs - attachment.heardAtMs > this.#silenceMs * HEARD_PRECISION) {
-      attachment.heardAtMs = nowMs
-      socket.serializeAttachment(attachment)
+    const [nowMs, limits] = [Date.now(), this.#limits]
+    const state = this.#withAccess(socket, nowMs)
+    if (state === undefined) return false
+    if (nowMs - state.heardAtMs > limits.silenceMs * HEARD_PRECISION) {
+      state.heardAtMs = nowMs
+      this.save(socket)
     }
-    return this.#guard.charge(socket, length, nowMs)
+    if (limits.dropsExcess) {
+      if (length > FLOOD.frameLengthMax) return super.exceeded(socket, 'too-large')
+      const flood = this.#floods.take(this.#sourceOf(socket), FLOOD.rate, nowMs, 1, 1 + length / KIB)
+      if (!flood.ok) return super.exceeded(socket, 'flooding')
+    }
+    if (length > limits.frameLengthMax) return this.exceeded(socket, 'too-large')
+    if (!this.spend(socket, limits.bytes, length, nowMs) || !this.spend(socket, limits.frames, 1, nowMs))
+      return this.exceeded(socket, 'rate-limited')
+    this.noteActive(socket)
+    return true
   }
 
   /** Counts and parses a frame. Returns undefined if the frame must be dropped. */
@@ -97,51 +98,57 @@ export class CompatSockets<Saved> {
     const isText = typeof data === 'string'
     if (!this.charge(socket, isText ? data.length : data.byteLength)) return undefined
     const fields = parseJsonFields(isText ? data : decoder.decode(data))
-    if (fields === undefined) this.refuse(socket, 'malformed')
+    if (fields === undefined) this.close(socket, 'malformed')
     return fields
   }
 
   /** Counts the copies of a frame against the address of its sender. Returns false if the frame must be dropped. */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
-    return this.#guard.mayCopy(from, copies, length, Date.now())
+    const cost = copies * Math.ceil(length / (4 * KIB))
+    return this.#copies.take(this.#sourceOf(from), COPIES_RATE, Date.now(), 1, cost).ok
   }
 
-  /** Returns false if the frame was not sent. */
-  send(socket: WebSocket, frame: Uint8Array | string): boolean {
-    const nowMs = Date.now()
-    return (
-      this.isAlive(socket, nowMs) && this.#guard.maySend(socket, frame.length, nowMs) && sendTo(socket, frame)
-    )
+  override maySend(socket: WebSocket, length: number): boolean {
+    return this.isAlive(socket) && super.maySend(socket, length)
   }
 
   /** Closes the socket if its access has ended, or if it has been silent for too long. */
   isAlive(socket: WebSocket, nowMs = Date.now()): boolean {
-    const attachment = this.#open.get(socket)
-    if (attachment === undefined || !this.#guard.hasAccess(socket, nowMs)) return false
-    if (nowMs - attachment.heardAtMs < this.#silenceMs) return true
-    attachment.heardAtMs = this.#ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0
-    if (nowMs - attachment.heardAtMs < this.#silenceMs) return true
-    this.refuse(socket, 'vanished')
-    return false
+    const state = this.#withAccess(socket, nowMs)
+    if (state === undefined) return false
+    return !this.isSilent(socket, nowMs, state.heardAtMs) || super.exceeded(socket, 'vanished')
   }
 
-  refuse(socket: WebSocket, code: RefusalCode): void {
-    if (code === 'malformed') this.#guard.reportMalformed(socket)
-    this.close(socket, CLOSE_CODE_BASE + REFUSAL[code], code, code)
+  /** Only malformed frames count as offences. An attacker can make an honest client answer too fast, or read too slowly. */
+  override close(socket: WebSocket, code: RefusalCode): void {
+    if (code === 'malformed') this.noteDropped(socket, code)
+    super.close(socket, code)
   }
 
-  close(socket: WebSocket, code: number, reason: string, refusal?: RefusalCode): void {
-    // The constructor may not have seen a socket whose close event woke the object.
-    const attachment = this.#open.get(socket) ?? (socket.deserializeAttachment() as Attachment<Saved> | null)
-    this.#open.delete(socket)
-    this.#guard.delete(socket)
-    socket.serializeAttachment(null)
-    answerClose(socket, code, reason)
-    if (attachment?.saved !== undefined) this.#onLeave(socket, attachment.saved, code, refusal)
+  protected override countFrom(address: string): number {
+    return this.find('address', address).length
   }
 
-  #add(socket: WebSocket, attachment: Attachment<Saved>): void {
-    this.#open.set(socket, attachment)
-    this.#guard.add(socket, attachment)
+  protected override sendClose(socket: WebSocket, code: RefusalCode): void {
+    answerClose(socket, CLOSE_CODE_BASE + REFUSAL[code], code)
+  }
+
+  protected override exceeded(socket: WebSocket, code: RefusalCode): false {
+    return this.#limits.dropsExcess ? false : super.exceeded(socket, code)
+  }
+
+  #withAccess(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
+    const state = this.of(socket)
+    if (state === undefined || nowMs < (this.tagsOf(socket).untilMs ?? Infinity)) return state
+    this.close(socket, 'lease-ended')
+    return undefined
+  }
+
+  #sourceOf(socket: WebSocket): string {
+    const known = this.tagsOf(socket).address ?? this.#ownSources.get(socket)
+    if (known !== undefined) return known
+    const source = crypto.randomUUID()
+    this.#ownSources.set(socket, source)
+    return source
   }
 }

@@ -1,12 +1,15 @@
-// The members of a room, each with its socket. Sockets keep the members' records in their attachments, also while the object sleeps. This
-// file caches those that are needed: to relay one frame in a room of 1,000, it reads two attachments.
+// The members of a room, each with its socket. A socket's attachment is its member's record. Records are read only when they are needed:
+// to relay one frame in a room of 1,000, the room reads two of them.
 
-import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { isRegion, type Region } from '../../protocol/core/regions.ts'
 import type { Members } from '../../protocol/core/room/machine.ts'
-import { type Member, packMember, unpackMember } from '../../protocol/core/room/member.ts'
+import { type Member, packMember, RECORD_VERSION, unpackMember } from '../../protocol/core/room/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
+import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
+import type { Alarm } from './alarm.ts'
+import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'
 
 export interface Connection {
   readonly member: Member
@@ -24,13 +27,26 @@ export interface Connection {
 }
 
 export class Connections implements Members {
+  readonly sockets: LeasedSockets<Connection>
   readonly #ctx: DurableObjectState
-  readonly #bySocket = new Map<WebSocket, Connection>()
   readonly #bySlot = new Map<number, Connection>()
-  #complete = false
 
-  constructor(ctx: DurableObjectState) {
+  /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
+  constructor(
+    ctx: DurableObjectState,
+    env: SocketSettings,
+    alarm: Alarm,
+    beforeClose: (connection: Connection, closure: Closure) => void,
+  ) {
     this.#ctx = ctx
+    this.sockets = new LeasedSockets(ctx, env, alarm, {
+      version: RECORD_VERSION,
+      restore: (record, socket) => {
+        const member = unpackMember(record as Uint8Array)
+        return member && this.#connect(member, socket)
+      },
+      beforeClose,
+    })
   }
 
   get count(): number {
@@ -44,7 +60,9 @@ export class Connections implements Members {
 
   ofPeer(peer: Uint8Array): readonly Member[] {
     if (this.count === 0) return []
-    return this.#ctx.getWebSockets(peerTag(peer)).flatMap((socket) => this.of(socket)?.member ?? [])
+    return this.sockets
+      .find('peer', toBase64url(peer))
+      .flatMap((socket) => this.sockets.of(socket)?.member ?? [])
   }
 
   slotTaken(slot: number): boolean {
@@ -66,105 +84,56 @@ export class Connections implements Members {
     return this.connectionOf(member)?.unreadBytes ?? 0
   }
 
-  /** Returns undefined if the member was removed. Messages that still come from the socket are ignored. */
-  of(socket: WebSocket): Connection | undefined {
-    return this.#bySocket.get(socket) ?? this.#load(socket)
-  }
-
   connectionOf(member: Member): Connection | undefined {
     return this.#bySlot.get(slotOf(member.address))
   }
 
   every(): ReadonlyMap<WebSocket, Connection> {
-    if (!this.#complete) {
-      for (const socket of this.#ctx.getWebSockets()) this.of(socket)
-      this.#complete = true
-    }
-    return this.#bySocket
+    return this.sockets.all
   }
 
   regionOf(member: Member): Region | '' {
     const socket = this.connectionOf(member)?.socket
-    const tag = socket && this.#ctx.getTags(socket).find((each) => each.startsWith(REGION_TAG))
-    const region = tag?.slice(REGION_TAG.length) ?? ''
+    const region = String(socket && this.sockets.tagsOf(socket).region)
     return isRegion(region) ? region : ''
   }
 
-  /** Accepts the socket as the member's. Returns the socket that it replaces, if any. */
-  add(member: Member, socket: WebSocket, tags: readonly string[] = []): WebSocket | undefined {
-    const before = this.connectionOf(member)?.socket
-    if (before !== undefined) this.#forget(before)
-    this.#ctx.acceptWebSocket(socket, [slotTag(slotOf(member.address)), peerTag(member.peer), ...tags])
-    this.#cache(newConnection(member, socket))
-    socket.serializeAttachment(packMember(member))
-    return before
+  /** Accepts the socket as the member's, and closes the one that it replaces. */
+  add(member: Member, newcomer: Newcomer): Connection {
+    const before = this.connectionOf(member)
+    if (before !== undefined) this.sockets.remove(before.socket, 'superseded')
+    const connection = this.#connect(member, newcomer.socket)
+    const tags = {
+      slot: slotOf(member.address),
+      peer: toBase64url(member.peer),
+      region: newcomer.headers.get(REGION_HEADER) || undefined,
+      leaseId: toBase64url(member.session),
+    }
+    this.sockets.add(newcomer, connection, tags, packMember(member))
+    return connection
   }
 
-  remove(member: Member): WebSocket | undefined {
-    const connection = this.connectionOf(member)
-    if (connection?.member !== member) return undefined
+  remove({ member, socket }: Connection, code?: RefusalCode, retryAfterMs?: number): void {
     this.#bySlot.delete(slotOf(member.address))
-    this.#forget(connection.socket)
-    return connection.socket
+    this.sockets.remove(socket, code, retryAfterMs)
   }
 
   save(connection: Connection): void {
     connection.stale = false
     connection.record = packMember(connection.member, connection.record)
-    connection.socket.serializeAttachment(connection.record)
+    this.sockets.save(connection.socket, connection.record)
   }
 
   #atSlot(slot: number): Connection | undefined {
     const connection = this.#bySlot.get(slot)
-    if (connection !== undefined || this.#complete) return connection
-    for (const socket of this.#ctx.getWebSockets(slotTag(slot))) this.of(socket)
-    return this.#bySlot.get(slot)
+    if (connection !== undefined || this.sockets.isRestored) return connection
+    const [socket] = this.sockets.find('slot', slot)
+    return socket && this.sockets.of(socket)
   }
 
-  #load(socket: WebSocket): Connection | undefined {
-    const record: unknown = socket.deserializeAttachment()
-    const member = record instanceof Uint8Array ? unpackMember(record) : undefined
-    if (member === undefined) return undefined
-    return this.#cache(newConnection(member, socket))
-  }
-
-  #cache(connection: Connection): Connection {
-    this.#bySocket.set(connection.socket, connection)
-    this.#bySlot.set(slotOf(connection.member.address), connection)
+  #connect(member: Member, socket: WebSocket): Connection {
+    const connection = { member, socket, unreadBytes: 0, queue: [], turn: 0, stale: false, record: undefined }
+    this.#bySlot.set(slotOf(member.address), connection)
     return connection
   }
-
-  /** Deletes the attachment too, or the object would restore the member when it wakes. */
-  #forget(socket: WebSocket): void {
-    this.#bySocket.delete(socket)
-    socket.serializeAttachment(null)
-  }
-}
-
-function newConnection(member: Member, socket: WebSocket): Connection {
-  return {
-    member,
-    socket,
-    unreadBytes: 0,
-    queue: [],
-    turn: 0,
-    stale: false,
-    record: undefined,
-  }
-}
-
-/** Regions are in tags, because attachments are written again with each message. */
-const REGION_TAG = 'region:'
-export function regionTags(headers: Headers): readonly string[] {
-  const region = headers.get(REGION_HEADER) ?? ''
-  return region === '' ? [] : [REGION_TAG + region]
-}
-
-// Tags find one socket among a thousand without reading attachments.
-function slotTag(slot: number): string {
-  return `slot:${slot}`
-}
-
-function peerTag(peer: Uint8Array): string {
-  return `peer:${peerIdText(peer)}`
 }

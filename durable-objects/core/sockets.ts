@@ -38,15 +38,16 @@ export interface SocketOptions<State> {
   readonly silenceMs?: number
   /** Makes the state of a socket from its attachment. By default the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
-  /** Called before the object closes a socket, while frames can still be sent to it. It may call `remove` itself. */
-  beforeClose?(state: State, refusal: Refusal): void
-  /** Called once a socket is gone, unless the object called `remove`. */
+  /** Called before a socket is removed, while frames can still be sent to it. It may call `remove` itself. */
+  beforeClose?(state: State, closure: Closure): void
+  /** Called after a socket has been removed. */
   onClose?(socket: WebSocket, state: State, closure: Closure): void
 }
 
-/** `refusal` is set if the object closed the socket, and the other two if the client or the network did. */
+/** Has a `refusal` if the object closed the socket, and a `code` if the client or the network did. */
 export interface Closure {
   readonly refusal?: RefusalCode
+  readonly retryAfterMs?: number
   readonly code?: number
   readonly wasClean?: boolean
 }
@@ -65,10 +66,11 @@ interface Details {
   readonly paidUntilMs: Map<Rate, number>
 }
 
+export const BAD_REQUEST: Refusal = { code: 'bad-request', retryAfterMs: 0 }
 export const BUSY: Refusal = { code: 'edge-busy', retryAfterMs: 0 }
 /** The close code of a connection that broke. */
 export const ABNORMAL_CLOSURE = 1006
-const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs']
+const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs', 'payer']
 const SWEEP_EVERY_MS = 1_000
 
 /** An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse. */
@@ -88,11 +90,14 @@ export class Newcomer {
     this.lease = parseLease(headers.get(LEASE_HEADER))
   }
 
+  /** False for the client of another library. */
+  get isWaypost(): boolean {
+    return this.headers.get('Sec-WebSocket-Protocol') === SUBPROTOCOL
+  }
+
   /** Compression is off in wrangler.toml. The platform ignores a header for it here. */
   response(): Response {
-    const headers = this.headers.has('Sec-WebSocket-Protocol')
-      ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL }
-      : {}
+    const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
     return new Response(null, { status: 101, webSocket: this.#client, headers })
   }
 
@@ -117,9 +122,13 @@ export class Sockets<State> {
   #isRestored = false
   #sweptAtMs = 0
 
-  /** The object's name must begin with its network. */
-  constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
-    const network = networkOfRoom(ctx.id.name ?? '')
+  /** By default the network is the beginning of the object's name. */
+  constructor(
+    ctx: DurableObjectState,
+    env: SocketSettings,
+    options: SocketOptions<State>,
+    network = networkOfRoom(ctx.id.name ?? ''),
+  ) {
     this.ctx = ctx
     this.env = env
     this.#options = options
@@ -173,7 +182,7 @@ export class Sockets<State> {
       const stale = [...others]
       // Remove all first, so that none of them hears about the others.
       for (const [socket] of stale) this.remove(socket, 'edge-changed')
-      for (const [socket, state] of stale) this.#options.onClose?.(socket, state, { refusal: 'edge-changed' })
+      for (const [socket, state] of stale) this.#end(socket, state, { refusal: 'edge-changed' })
       this.#fingerprint = fingerprint
     }
     if (this.#unread.isAtAddressLimit(address ?? peer)) return false
@@ -193,9 +202,9 @@ export class Sockets<State> {
     this.track(socket, state)
   }
 
-  /** Writes the state to the attachment, unless the socket has been removed. */
-  save(socket: WebSocket): void {
-    if (this.#open.has(socket)) socket.serializeAttachment(this.#open.get(socket))
+  /** Writes the attachment, unless the socket has been removed. */
+  save(socket: WebSocket, attachment: unknown = this.#open.get(socket)): void {
+    if (this.#open.has(socket)) socket.serializeAttachment(attachment)
   }
 
   /** Takes tokens from the socket's bucket for this rate. Returns false if there are too few. */
@@ -207,7 +216,7 @@ export class Sockets<State> {
   }
 
   /** Like `spend`, but closes a socket that is over its rate, and checks its peer for a ban. Returns false if the socket is closed. */
-  charge(socket: WebSocket, rate: Rate, cost: number): boolean {
+  spendOrClose(socket: WebSocket, rate: Rate, cost: number): boolean {
     if (this.of(socket) === undefined) return false
     if (!this.spend(socket, rate, cost)) return this.exceeded(socket, 'rate-limited')
     this.noteActive(socket)
@@ -258,30 +267,26 @@ export class Sockets<State> {
   /** Closes a socket, tells the client why, and notifies the object. */
   close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
     const state = this.of(socket)
-    if (state === undefined) return
-    this.#options.beforeClose?.(state, { code, retryAfterMs })
-    if (this.remove(socket, code, retryAfterMs)) this.#options.onClose?.(socket, state, { refusal: code })
+    if (state !== undefined) this.#end(socket, state, { refusal: code, retryAfterMs })
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
     for (const socket of this.find('peer', toBase64url(peer))) this.close(socket, code, retryAfterMs)
   }
 
-  /** Forgets a socket without notifying the object, and closes it if there is a code. Returns false if it was already gone. */
-  remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): boolean {
-    if (!this.#open.delete(socket)) return false
+  /** Forgets a socket without notifying the object, and closes it if there is a code. */
+  remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): void {
+    if (!this.#open.delete(socket)) return
     this.detach(socket)
     if (code !== undefined) this.sendClose(socket, code, retryAfterMs)
-    return true
   }
 
   /** Call this when the client has closed the socket, or the connection has broken. */
   closed(socket: WebSocket, code: number, reason: string, wasClean = false): void {
     // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`. It is restored here.
     const state = this.of(socket)
-    this.remove(socket)
+    if (state !== undefined) this.#end(socket, state, { code, wasClean })
     answerClose(socket, code, reason)
-    if (state !== undefined) this.#options.onClose?.(socket, state, { code, wasClean })
   }
 
   // Subclasses override the rest for the sockets of other libraries.
@@ -326,6 +331,12 @@ export class Sockets<State> {
     return false
   }
 
+  #end(socket: WebSocket, state: State, closure: Closure): void {
+    this.#options.beforeClose?.(state, closure)
+    this.remove(socket, closure.refusal, closure.retryAfterMs)
+    this.#options.onClose?.(socket, state, closure)
+  }
+
   #restore(socket: WebSocket): State | undefined {
     const attachment = this.attachmentOf(socket)
     if (attachment === null) return undefined
@@ -338,6 +349,8 @@ export class Sockets<State> {
 
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
+    // An application can route sockets to its own class past the edge. Those have no fingerprint, and say nothing about the others.
+    if (fingerprint === undefined && version === this.#options.version) return false
     // After finding stale sockets we go on checking, because those with a pending close event are not listed.
     this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
     if (this.#isChecked) return false
@@ -393,23 +406,35 @@ export class LeasedSockets<State> extends Sockets<State> {
 
 /** The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has admitted the client. */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
-  protected abstract readonly sockets: Pick<LeasedSockets<unknown>, 'closed'> & { readonly leases?: Leases }
+  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> & {
+    readonly leases?: Leases
+  }
   /** Names the object's spans. The name of the class itself does not survive minification. */
   protected abstract readonly className: string
 
   /** Accepts the newcomer, or returns a refusal. To answer in another way, return a response. */
   protected abstract accept(newcomer: Newcomer): Answer | Promise<Answer>
 
+  /** Called when a newcomer is refused, for any reason. */
+  protected onRefused(_refusal: Refusal): void {}
+
+  /** Stays synchronous if it can, so that sockets are accepted in the order in which they came. */
   override fetch(request: Request): Response | Promise<Response> {
     return tracedFetch(this.ctx, this.env, this.className, request, () => {
       const newcomer = new Newcomer(request)
-      const respond = (answer: Answer) => {
-        if (answer instanceof Response) return answer
-        if (answer !== undefined) newcomer.refuse(answer)
-        return newcomer.response()
-      }
-      const answer = this.accept(newcomer)
-      return answer instanceof Promise ? answer.then(respond) : respond(answer)
+      const peer = newcomer.caller.peer && fromBase64url(newcomer.caller.peer)
+      // The Worker itself checks the clients of other libraries for bans, because only it can word their refusals.
+      const ban = peer && newcomer.isWaypost ? this.sockets.admissions.admit(peer) : undefined
+      return andThen(ban, (refusal) =>
+        andThen(refusal ?? this.accept(newcomer), (answer) => {
+          if (answer instanceof Response) return answer
+          if (answer !== undefined) {
+            this.onRefused(answer)
+            newcomer.refuse(answer)
+          }
+          return newcomer.response()
+        }),
+      )
     })
   }
 
@@ -428,3 +453,10 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 }
 
 export type Answer = Response | Refusal | undefined
+
+function andThen<In, Out>(
+  value: In | Promise<In>,
+  next: (value: In) => Out | Promise<Out>,
+): Out | Promise<Out> {
+  return value instanceof Promise ? value.then(next) : next(value)
+}

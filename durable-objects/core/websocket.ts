@@ -1,6 +1,5 @@
-// WebSocket helpers for all Durable Objects: answers pings without waking the object, refuses sockets, and closes them as browsers expect.
+// Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
 
-import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import {
   CLOSE_CODE_BASE,
@@ -8,7 +7,6 @@ import {
   KEEP_ALIVE_PONG,
   REFUSAL,
   type RefusalCode,
-  SUBPROTOCOL,
 } from '../../protocol/core/wire/frame-registry.ts'
 
 /** All objects of an isolate share one. */
@@ -20,26 +18,6 @@ export function answerKeepAlives(ctx: DurableObjectState): void {
   ctx.setWebSocketAutoResponse(pingAndPong)
 }
 
-/** Returns the answer to an upgrade. Compression is off in wrangler.toml. The platform ignores a header for it here. */
-export function upgraded(client: WebSocket): Response {
-  return new Response(null, {
-    status: 101,
-    webSocket: client,
-    headers: { 'Sec-WebSocket-Protocol': SUBPROTOCOL },
-  })
-}
-
-/** Returns the tag for sockets of this address. Returns none if the Worker does not limit connections for each address. */
-export function addressTags(headers: Headers): readonly string[] {
-  const address = headers.get(ADDRESS_HEADER)
-  return address === null ? [] : [`from:${address}`]
-}
-
-/** Returns true if the address has as many open sockets as it may. `most` is 0 if there is no limit. */
-export function isAtConnectionLimit(ctx: DurableObjectState, tags: readonly string[], most: number): boolean {
-  return most > 0 && tags.some((tag) => ctx.getWebSockets(tag).length >= most)
-}
-
 /** Sends a refusal frame for programs, then closes the socket with a code and its name, which developer tools show. */
 export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0, detail?: string): void {
   sendTo(socket, encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
@@ -48,12 +26,6 @@ export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0
   } catch {
     // The socket has closed in the meantime.
   }
-}
-
-/** Accepts a socket only to refuse it. Browsers cannot read the body of a refused upgrade. */
-export function refuseSocket(socket: WebSocket, code: RefusalCode, retryAfterMs = 0, detail?: string): void {
-  socket.accept()
-  closeWith(socket, code, retryAfterMs, detail)
 }
 
 /**

@@ -1,17 +1,13 @@
 // One object for each shared document. It holds the sockets and the storage for log-server.ts.
 // The platform holds back messages until earlier writes are on disk. So an entry that a client receives is stored.
 
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
-import { Budget, type Payer, payerIn } from '../../protocol/core/budget/budget.ts'
+import { Budget } from '../../protocol/core/budget/budget.ts'
 import { KEPT_DAYS_MAX } from '../../protocol/core/budget/limits.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { randomU32 } from '../../protocol/core/machine-interface.ts'
-import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
-import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
 import {
@@ -26,62 +22,40 @@ import {
   DOCUMENT_UNREAD_MAX,
 } from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
-import { EdgeObject } from '../core/edge-object.ts'
-import { type LeaseSettings, Leases } from '../core/leases.ts'
+import type { Refusal } from '../core/feature.ts'
+import { BUSY, LeasedSockets, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
-import { UnreadBytes } from '../core/unread-bytes.ts'
-import {
-  addressTags,
-  answerClose,
-  answerKeepAlives,
-  closeWith,
-  isAtConnectionLimit,
-  refuseSocket,
-  sendTo,
-  upgraded,
-} from '../core/websocket.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 
-interface LogSettings extends LeaseSettings, ProtectionSettings, BookkeeperEnv {
+interface LogSettings extends SocketSettings, BookkeeperEnv {
   readonly DOCUMENT_BYTES_MAX?: string | number
   readonly DOCUMENT_CHECKPOINT_ENTRIES?: string | number
   readonly DOCUMENT_IDLE_MS?: string | number
 }
 
-interface Attachment extends SocketRecord {
-  readonly payer: Payer
-  readonly leaseId: string
-  readonly openedAtMs: number
-  /** Not saved after each frame, because the bucket is full again before the object can sleep. */
-  paidUntilMs: number
-}
-
-type SocketClient = LogClient & { readonly record: Attachment }
-
 const EXPIRY = 'expiresAtMs'
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
-export class DocumentLog extends EdgeObject<LogSettings> {
-  readonly #clients = new Map<WebSocket, SocketClient>()
+export class DocumentLog extends SocketObject<LogSettings> {
+  protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
-  readonly #leases = new Leases(this.ctx, this.env, this.#alarm)
-  readonly #unread = new UnreadBytes(this.ctx, DOCUMENT_UNREAD_MAX)
+  protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, this.#alarm, {
+    version: 1,
+    unreadMax: DOCUMENT_UNREAD_MAX,
+    silenceMs: DOCUMENT_SILENCE_MS,
+    restore: (record, socket) => this.#connect(socket, record as SocketRecord),
+    onClose: (_, client) => this.#server.remove(client),
+  })
   readonly #budget = new Budget(this.env, Date.now)
   #server = this.#load()
   /** Whether the last caller had no lease. Only an open edge deletes idle documents. */
   #isOpenEdge: boolean | undefined
-  #sweptAtMs = 0
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
-    answerKeepAlives(ctx)
-    for (const socket of ctx.getWebSockets()) {
-      const record = socket.deserializeAttachment() as Attachment | null
-      if (record === null) continue
-      this.#add(socket, record)
-      this.#isOpenEdge = this.#leases.get(record.leaseId) === undefined
-    }
+    for (const socket of this.sockets.all.keys())
+      this.#isOpenEdge = this.sockets.leaseOf(socket) === undefined
   }
 
   /** Answers GET /health. */
@@ -100,63 +74,33 @@ export class DocumentLog extends EdgeObject<LogSettings> {
     return request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
   }
 
-  override async fetch({ headers }: Request): Promise<Response> {
-    const { 0: client, 1: socket } = new WebSocketPair()
-    const tags = addressTags(headers)
-    this.#sweep()
-    if (this.#clients.size >= DOCUMENT_SOCKETS_MAX) this.#evict()
-    const isFull = this.#clients.size >= DOCUMENT_SOCKETS_MAX
-    if (isFull || isAtConnectionLimit(this.ctx, tags, connectionsMax(this.env))) {
-      refuseSocket(socket, 'edge-busy')
-      return upgraded(client)
-    }
-    const bytesIn = (header: string) => fromBase64url(headers.get(header) ?? '') ?? NO_BYTES
-    const record = {
-      id: bytesIn(DOCUMENT_HEADERS.id),
-      address: randomU32(Math.random),
-      payer: payerIn(headers),
-      leaseId: crypto.randomUUID(),
-      openedAtMs: Date.now(),
-      paidUntilMs: FULL,
-    }
-    const lease = parseLease(headers.get(LEASE_HEADER))
-    this.#isOpenEdge = lease === undefined
-    this.ctx.acceptWebSocket(socket, [...tags, record.leaseId])
-    this.#add(socket, record).save()
-    this.#leases.grant(record.leaseId, lease)
-    await this.#receive(socket, bytesIn(DOCUMENT_HEADERS.read))
-    return upgraded(client)
+  protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
+    const { sockets } = this
+    sockets.sweep()
+    if (!sockets.admits(newcomer.caller)) return BUSY
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) this.#evict()
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) return BUSY
+    const bytesIn = (header: string) => fromBase64url(newcomer.headers.get(header) ?? '') ?? NO_BYTES
+    const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
+    this.#isOpenEdge = newcomer.lease === undefined
+    sockets.add(newcomer, this.#connect(newcomer.socket, record), {}, record)
+    await this.#receive(newcomer.socket, bytesIn(DOCUMENT_HEADERS.read))
+    return undefined
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | undefined {
     return this.#receive(socket, typeof message === 'string' ? NO_BYTES : new Uint8Array(message))
   }
 
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    this.#remove(socket)
-    answerClose(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.#remove(socket)
-  }
-
-  renewLease(id: string, lease: Lease): void {
-    this.#leases.renew(id, lease)
-  }
-
   override async alarm(): Promise<void> {
     this.#alarm.rang()
-    this.#leases.check((id) => {
-      const [socket] = this.ctx.getWebSockets(id)
-      return socket && { socket, close: () => this.#remove(socket, 'lease-ended') }
-    })
-    if (this.#idleMs === 0 || [...this.#clients.values()].some(({ record }) => record.isPresent))
+    this.sockets.checkLeases()
+    if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
     if (expiresAtMs === undefined || Date.now() < expiresAtMs) return this.#alarm.noLaterThan(expiresAtMs)
     await this.ctx.blockConcurrencyWhile(async () => {
-      for (const socket of this.#clients.keys()) this.#remove(socket, 'edge-busy')
+      for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
       this.#server = this.#load()
     })
@@ -198,75 +142,41 @@ export class DocumentLog extends EdgeObject<LogSettings> {
   }
 
   #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
-    const client = this.#clients.get(socket)
+    const client = this.sockets.of(socket)
     if (client === undefined) return
-    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) return void this.#remove(socket, 'too-large')
+    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')
     const frame = parseDocumentFrame(bytes)
-    if (frame === undefined) return void this.#remove(socket, 'malformed')
+    if (frame === undefined) return void this.sockets.close(socket, 'malformed')
     const isLive = frame.kind === 'edit' || frame.kind === 'awareness'
     const cost = DOCUMENT_COST[isLive ? 'live' : frame.kind === 'append' ? 'append' : 'request']
-    const { record } = client
-    const paid = take(
-      record.paidUntilMs,
-      DOCUMENT_RATE,
-      cost + bytes.length * DOCUMENT_COST.perByte,
-      Date.now(),
-    )
-    if (!paid.ok) return void this.#remove(socket, 'rate-limited')
-    record.paidUntilMs = paid.paidUntilMs
-    if (frame.kind === 'sweep') return void this.#sweep()
+    if (!this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)) return
+    if (frame.kind === 'sweep') return void this.sockets.sweep()
     // After a failed write, the memory may differ from the storage. The object starts again.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
-  #add(socket: WebSocket, record: Attachment): SocketClient {
-    const client = this.#clientOf(socket, record)
-    this.#clients.set(socket, client)
+  #connect(socket: WebSocket, record: SocketRecord): LogClient {
+    const payer = () => this.sockets.tagsOf(socket).payer
+    const client: LogClient = {
+      record,
+      denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
+      send: (frame) => void this.sockets.send(socket, frame),
+      pay: (amount) => this.#budget.pay(payer(), { ...amount, keptDays: KEPT_DAYS_MAX }),
+      release: (bytes) => this.ctx.waitUntil(this.#budget.release(payer(), bytes)),
+      save: () => this.sockets.save(socket, record),
+      close: (refusal) => this.sockets.close(socket, refusal),
+    }
     this.#server.clients.add(client)
     return client
   }
 
-  #clientOf(socket: WebSocket, record: Attachment): SocketClient {
-    return {
-      record,
-      denied: () => this.#leases.get(record.leaseId)?.denied ?? 0,
-      send: (frame) => {
-        if (this.#unread.add(socket, undefined, frame.length, Date.now())) sendTo(socket, frame)
-        else this.#remove(socket, 'slow-reader')
-      },
-      save: () => void (this.#clients.has(socket) && socket.serializeAttachment(record)),
-      close: (refusal) => this.#remove(socket, refusal),
-      pay: (amount) => this.#budget.pay(record.payer, { ...amount, keptDays: KEPT_DAYS_MAX }),
-      release: (bytes) => this.ctx.waitUntil(this.#budget.release(record.payer, bytes)),
-    }
-  }
-
   /** Closes a socket of a stranger, or of the member that has the most. So one member cannot lock out the admin. */
   #evict(): void {
-    const bySlot = Map.groupBy(this.#clients, ([, { record }]) => record.slot)
+    const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
     // The users of a password are one member. They would only evict each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
-    if (socket !== undefined) this.#remove(socket, 'edge-busy')
-  }
-
-  #sweep(): void {
-    if (Date.now() - this.#sweptAtMs < 1_000) return
-    this.#sweptAtMs = Date.now()
-    for (const [socket, { record }] of this.#clients) {
-      const pingedAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? record.openedAtMs
-      if (Date.now() - pingedAtMs > DOCUMENT_SILENCE_MS) this.#remove(socket, 'vanished')
-    }
-  }
-
-  #remove(socket: WebSocket, refusal?: RefusalCode): void {
-    const record = socket.deserializeAttachment() as Attachment | null
-    if (record === null) return
-    // If its close event woke the object, the socket is not among the clients.
-    this.#server.remove(this.#clients.get(socket) ?? this.#clientOf(socket, record))
-    this.#clients.delete(socket)
-    socket.serializeAttachment(null)
-    if (refusal !== undefined) closeWith(socket, refusal)
+    if (socket !== undefined) this.sockets.close(socket, 'edge-busy')
   }
 }

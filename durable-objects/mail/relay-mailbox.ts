@@ -12,18 +12,12 @@ import {
   TOKENS_PER_SECOND,
 } from '../../protocol/core/room/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import {
-  encodeMail,
-  type HelloFrame,
-  tryDecodeMail,
-  tryDecodePutRequest,
-} from '../../protocol/mail/frames.ts'
+import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'
 import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
@@ -41,7 +35,7 @@ import { HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-heade
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
-import { BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
+import { BAD_REQUEST, BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 import { storeDevice, storedDevices } from './device-store.ts'
 import { configOf, type MailboxEnv } from './mailbox-env.ts'
@@ -112,15 +106,27 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- the owner's socket -----------------------------------------------------------------------------------
 
-  protected accept(newcomer: Newcomer): Refusal | undefined | Promise<Refusal | undefined> {
+  protected accept(newcomer: Newcomer): Refusal | undefined {
     const hello = helloOf(newcomer.headers.get(HELLO_HEADER) ?? '')
     const grant = fromBase64url(newcomer.headers.get(GRANT_HEADER) ?? '')
-    const id = this.#place?.id
-    if (id === undefined || hello === undefined || grant?.length !== GRANT_BYTES)
-      return { code: 'bad-request', retryAfterMs: 0 }
-    const enter = (refusal: Refusal | undefined) => refusal ?? this.#acceptOwner(newcomer, id, hello, grant)
-    const refusal = this.sockets.admissions.admit(id)
-    return refusal instanceof Promise ? refusal.then(enter) : enter(refusal)
+    if (this.#place === undefined || hello === undefined || grant?.length !== GRANT_BYTES) return BAD_REQUEST
+    if (!this.sockets.admits(newcomer.caller)) return BUSY
+    this.#open()
+    for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
+    const machine = this.#machine
+    this.sockets.add(newcomer, { grant, state: new Uint8Array() }, { leaseId: 'owner' })
+    const ready = {
+      kind: 'ready',
+      version: WIRE_VERSION,
+      keepAliveMs: KEEP_ALIVE_MS,
+      stored: machine.stats(Date.now()).envelopes,
+      oneTimeLeft: this.#owner.oneTimeLeft,
+    } as const
+    this.#sendToOwner([encodeMail(ready)])
+    this.tellFeatures(MAILBOX_EVENT.ownerConnected)
+    const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
+    this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
+    return undefined
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -256,35 +262,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#made = new MailboxMachine(store, configOf(this.env), randomIncarnation())
     for (const { state } of this.sockets.all.values()) this.#receive({ kind: 'resumed', state })
     return this.#made
-  }
-
-  #acceptOwner(
-    newcomer: Newcomer,
-    id: Uint8Array,
-    hello: HelloFrame,
-    grant: Uint8Array,
-  ): Refusal | undefined {
-    if (!this.sockets.admits(newcomer.caller)) return BUSY
-    this.#open()
-    for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
-    const machine = this.#machine
-    this.sockets.add(
-      newcomer,
-      { grant, state: new Uint8Array() },
-      { peer: toBase64url(id), leaseId: 'owner' },
-    )
-    const ready = {
-      kind: 'ready',
-      version: WIRE_VERSION,
-      keepAliveMs: KEEP_ALIVE_MS,
-      stored: machine.stats(Date.now()).envelopes,
-      oneTimeLeft: this.#owner.oneTimeLeft,
-    } as const
-    this.#sendToOwner([encodeMail(ready)])
-    this.tellFeatures(MAILBOX_EVENT.ownerConnected)
-    const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
-    this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
-    return undefined
   }
 
   /** The close event of an older socket may arrive after the owner has come back, if the object slept in between. */

@@ -1,8 +1,6 @@
 // One shard of the PeerJS server. It holds the sockets of its ids, and forwards signals to the shards of other ids.
 
 import { SIGNALING_LIMITS } from '../../protocol/core/compat/limits.ts'
-import type { ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
-import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import {
   PEERJS_WAIT_MS,
   PEERJS_WAITING_LENGTH_MAX,
@@ -21,15 +19,22 @@ import {
   peerjsSignalFrom,
 } from '../../protocol/peerjs/signals.ts'
 import { CompatSockets } from '../core/compat-sockets.ts'
-import { EdgeObject } from '../core/edge-object.ts'
 import { Shards } from '../core/shards.ts'
+import {
+  ABNORMAL_CLOSURE,
+  type Answer,
+  type Closure,
+  type Newcomer,
+  SocketObject,
+  type SocketSettings,
+} from '../core/sockets.ts'
 import { Reservations } from './reservations.ts'
 
 interface Shard {
   deliver(signal: PeerjsSignal): Promise<void> | undefined
 }
 
-interface Bindings extends ProtectionSettings {
+interface Bindings extends SocketSettings {
   readonly PEERJS_SHARDS: { getByName(name: string): Shard }
 }
 
@@ -38,15 +43,13 @@ interface Claim {
   readonly owner: string
 }
 
-/** The close code of a connection that broke. */
-const ABNORMAL_CLOSURE = 1006
-
-export class PeerjsShard extends EdgeObject<Bindings> {
-  readonly #sockets = new CompatSockets<Claim>(
+export class PeerjsShard extends SocketObject<Bindings> {
+  protected readonly className = 'PeerjsShard'
+  protected readonly sockets = new CompatSockets<Claim>(
     this.ctx,
     this.env,
     SIGNALING_LIMITS,
-    (_, claim, code, refusal) => this.#leave(claim, code, refusal),
+    (_, claim, closure) => this.#leave(claim, closure),
   )
   readonly #socketOf = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketOf.has(id))
@@ -60,44 +63,36 @@ export class PeerjsShard extends EdgeObject<Bindings> {
     super(ctx, env)
     // The platform answers heartbeats while the object sleeps. The client ignores the answer.
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT))
-    for (const socket of this.#sockets.all)
-      this.#socketOf.set(this.#sockets.savedOf(socket)?.id ?? '', socket)
+    for (const socket of this.sockets.all.keys())
+      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
 
-  override fetch(request: Request): Response {
-    const id = request.headers.get(PEERJS_ID_HEADER) ?? ''
-    const owner = request.headers.get(PEERJS_OWNER_HEADER) ?? ''
+  protected accept(newcomer: Newcomer): Answer {
+    const id = newcomer.headers.get(PEERJS_ID_HEADER) ?? ''
+    const owner = newcomer.headers.get(PEERJS_OWNER_HEADER) ?? ''
     if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
-    return this.#sockets.accept(request, (socket) => {
+    return this.sockets.accept(newcomer, (socket) => {
       const previous = this.#socketOf.get(id)
-      if (previous !== undefined) this.#sockets.refuse(previous, 'superseded')
+      if (previous !== undefined) this.sockets.close(previous, 'superseded')
       this.#socketOf.set(id, socket)
-      this.#sockets.save(socket, { id, owner })
+      this.sockets.keep(socket, { id, owner })
       if (isRandomPeerjsId(id)) this.#reservations.keep(id, owner)
-      this.#sockets.send(socket, PEERJS_OPEN)
+      this.sockets.send(socket, PEERJS_OPEN)
       for (const signal of this.#waiting)
-        if (signal.dst === id && this.#sockets.send(socket, signal.text)) this.#waiting.delete(signal)
+        if (signal.dst === id && this.sockets.send(socket, signal.text)) this.#waiting.delete(signal)
     })
   }
 
   override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
-    const fields = this.#sockets.readJson(socket, data)
-    const signal = fields && peerjsSignalFrom(this.#sockets.savedOf(socket)?.id ?? '', fields)
+    const fields = this.sockets.readJson(socket, data)
+    const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
     return signal && this.#forward(signal)
-  }
-
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    this.#sockets.close(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.#sockets.close(socket, ABNORMAL_CLOSURE, '')
   }
 
   /** Takes a signal for an id of this shard. */
   deliver(signal: PeerjsSignal): undefined {
     const socket = this.#socketOf.get(signal.dst)
-    if (socket !== undefined && this.#sockets.send(socket, signal.text)) return
+    if (socket !== undefined && this.sockets.send(socket, signal.text)) return
     if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return
     if (this.#timers < PEERJS_WAITING_MAX && this.#waitingLength < PEERJS_WAITING_LENGTH_MAX)
       this.#hold(signal)
@@ -110,7 +105,7 @@ export class PeerjsShard extends EdgeObject<Bindings> {
 
   #ownerOf(id: string): string | undefined {
     const socket = this.#socketOf.get(id)
-    if (socket !== undefined && this.#sockets.isAlive(socket)) return this.#sockets.savedOf(socket)?.owner
+    if (socket !== undefined && this.sockets.isAlive(socket)) return this.sockets.savedOf(socket)?.owner
     return this.#reservations.ownerOf(id)
   }
 
@@ -118,10 +113,10 @@ export class PeerjsShard extends EdgeObject<Bindings> {
    * A reloaded page has a new token. So an id that the application chose is free after a broken connection too.
    * It is kept only if the edge closed the socket, which an attacker can provoke.
    */
-  #leave({ id, owner }: Claim, code: number, refusal: RefusalCode | undefined): void {
+  #leave({ id, owner }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
     if (refusal === 'superseded') return
-    const isForced = refusal !== undefined && refusal !== 'vanished'
+    const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
     if (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)))
       this.#reservations.keepBriefly(id, owner)
     else this.#reservations.release(id)

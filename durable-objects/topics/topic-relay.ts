@@ -1,18 +1,13 @@
 // One relay object of a topic. It gives the relay machine (protocol/topics/relay/machine.ts) its sockets,
 // its calls to other objects, and the verification of signatures.
 
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/crypto/admission/keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import {
-  ADDRESS_HEADER,
-  connectionsMax,
-  type ProtectionSettings,
-} from '../../protocol/core/rate-limit/connection-limit.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
 import { type Given, readSettings } from '../../protocol/core/settings/setting-types.ts'
-import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,
   RELAY_HEADER,
@@ -35,36 +30,28 @@ import {
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
-  Newcomer,
   RelayCall,
   RelayEffect,
   RelayInput,
   Subscriber,
+  Newcomer as TreeNewcomer,
 } from '../../protocol/topics/relay/types.ts'
 import { Alarm } from '../core/alarm.ts'
-import { EdgeObject } from '../core/edge-object.ts'
-import { type LeaseSettings, Leases } from '../core/leases.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
-import { rejectIfLate } from '../core/timeout.ts'
 import {
-  addressTags,
-  answerClose,
-  answerKeepAlives,
-  closeWith,
-  isAtConnectionLimit,
-  refuseSocket,
-  sendTo,
-  upgraded,
-} from '../core/websocket.ts'
+  type Answer,
+  BUSY,
+  LeasedSockets,
+  type Newcomer,
+  SocketObject,
+  type SocketSettings,
+} from '../core/sockets.ts'
+import { rejectIfLate } from '../core/timeout.ts'
+import { sendTo } from '../core/websocket.ts'
 import type { TopicRegistry } from './topic-registry.ts'
 import { TopicReporter } from './topic-reporter.ts'
 
-interface Settings
-  extends Given<typeof TOPIC_SETTINGS>,
-    PassSecrets,
-    LeaseSettings,
-    ProtectionSettings,
-    ReportSettings {
+interface Settings extends Given<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, ReportSettings {
   readonly TOPIC_RELAYS: DurableObjectNamespace
   readonly TOPIC_REGISTRIES: DurableObjectNamespace<TopicRegistry>
 }
@@ -79,13 +66,14 @@ const TREE_KEY = 'tree'
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
-export class TopicRelay extends EdgeObject<Settings> {
+export class TopicRelay extends SocketObject<Settings> {
+  protected readonly className = 'TopicRelay'
+  protected readonly sockets: LeasedSockets<Subscriber>
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
   readonly #signatures: TopicSignatures
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
-  readonly #leases: Leases
   /** Calls through one stub keep their order. */
   readonly #relays = new OrderedCalls((node: string) => {
     const locationHint = regionOfNode(node)
@@ -97,15 +85,17 @@ export class TopicRelay extends EdgeObject<Settings> {
   /** Frames are handled one after another, although verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
-  #sweepAtMs = 0
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     const { topic, node } = parseRelayObjectName(ctx.id.name ?? '')
-    const sockets = ctx.getWebSockets()
-    const subscribers = sockets
-      .map((socket) => [socket, socket.deserializeAttachment() as Subscriber] as const)
-      .filter(([, subscriber]) => subscriber !== null)
+    this.#alarm = new Alarm(ctx, ctx.getWebSockets().length > 0)
+    this.sockets = new LeasedSockets(ctx, env, this.#alarm, {
+      version: 1,
+      silenceMs: TOPIC_SILENCE_MS,
+      // The machine does not know a socket whose close event woke the object. Its attachment may carry the replay log.
+      onClose: (socket, { log }) => this.#give({ kind: 'leave', socket, log }),
+    })
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
     this.#topic = topic
     this.#machine = new Relay({
@@ -113,15 +103,12 @@ export class TopicRelay extends EdgeObject<Settings> {
       nowMs: Date.now(),
       settings: readSettings(TOPIC_SETTINGS, env),
       unreadBytes: (socket) => socket.bufferedAmount,
-      subscribers,
+      subscribers: [...this.sockets.all],
       stored,
     })
     this.#signatures = new TopicSignatures(subtle, suite, topic)
     this.#reporter =
       node === ROOT ? new TopicReporter(env.TOPIC_REGISTRIES, topic, reportEveryMs(env)) : undefined
-    this.#alarm = new Alarm(ctx, sockets.length > 0)
-    this.#leases = new Leases(ctx, env, this.#alarm)
-    answerKeepAlives(ctx)
   }
 
   /** Answers GET /health. */
@@ -129,12 +116,14 @@ export class TopicRelay extends EdgeObject<Settings> {
     return this.#machine.subscribers.size
   }
 
-  /** Called by the Worker only. Answers 307 if the newcomer belongs to another object. */
-  override async fetch({ headers }: Request): Promise<Response> {
+  /** Answers 307 if the newcomer belongs to another object. */
+  protected async accept(upgrade: Newcomer): Promise<Answer> {
+    const { headers, caller, lease, socket } = upgrade
     const keys = await this.#loadKeys()
-    const newcomer = JSON.parse(decodeURIComponent(headers.get(RELAY_HEADER.newcomer) ?? '')) as Newcomer
+    const newcomer = JSON.parse(decodeURIComponent(headers.get(RELAY_HEADER.newcomer) ?? '')) as TreeNewcomer
     const nowMs = Date.now()
-    this.#sweep(nowMs)
+    this.#sweep()
+    const isAdmitted = this.sockets.admits(caller)
     const redirect = this.#machine.place(newcomer, nowMs)
     if (redirect !== undefined) {
       this.#give({ kind: 'wake' })
@@ -143,28 +132,21 @@ export class TopicRelay extends EdgeObject<Settings> {
         headers: { [RELAY_HEADER.redirect]: JSON.stringify(redirect) },
       })
     }
-    const { 0: client, 1: socket } = new WebSocketPair()
-    const tags = addressTags(headers)
-    if (isAtConnectionLimit(this.ctx, tags, connectionsMax(this.env))) {
-      refuseSocket(socket, 'edge-busy')
-      return upgraded(client)
-    }
+    if (!isAdmitted) return BUSY
     const { peer, tab, region, pass } = newcomer
-    const address = headers.get(ADDRESS_HEADER) ?? peer
+    const address = caller.address ?? peer
     const subscriber = { peer, tab, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
-    const lease = parseLease(headers.get(LEASE_HEADER))
-    this.ctx.acceptWebSocket(socket, [...tags])
-    socket.serializeAttachment(subscriber)
-    this.#leases.grant(this.#leaseId(subscriber), lease)
+    // The id of the lease begins with the node, so that the Worker finds this object for a renewal.
+    this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${tab}` })
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]))
     this.#give({ kind: 'join', socket, subscriber, outside: newcomer.redirect?.outside })
-    return upgraded(client)
+    return undefined
   }
 
   /** Called by other objects of this topic. */
   async relay(call: RelayCall): Promise<Tally> {
-    this.#sweep(Date.now())
+    this.#sweep()
     const earlier = new Set(this.#calls)
     this.#give({ kind: 'call', call })
     // Without subscribers, only the caller can notice if we crash before we have passed this on.
@@ -176,51 +158,27 @@ export class TopicRelay extends EdgeObject<Settings> {
   override async webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
     // A hostile client can ignore our close frame, and go on sending.
     if (!this.#machine.subscribers.has(socket)) return
-    if (typeof message === 'string') return this.#remove(socket, 'malformed')
-    if (message.byteLength > PEER_BATCH_MAX.bytes) return this.#remove(socket, 'too-large')
+    if (typeof message === 'string') return this.sockets.close(socket, 'malformed')
+    if (message.byteLength > PEER_BATCH_MAX.bytes) return this.sockets.close(socket, 'too-large')
     const frames = decodeFrames(new Uint8Array(message))
-    if (frames === undefined || frames.length === 0) return this.#remove(socket, 'malformed')
-    this.#sweep(Date.now())
+    if (frames === undefined || frames.length === 0) return this.sockets.close(socket, 'malformed')
+    this.#sweep()
+    this.sockets.noteActive(socket)
     const handled = this.#handled.then(() => this.#handle(socket, frames))
     this.#handled = handled.catch(() => {})
     await handled
   }
 
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    this.#remove(socket)
-    answerClose(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.#remove(socket)
-  }
-
-  renewLease(id: string, lease: Lease): void {
-    this.#leases.renew(id, lease)
-  }
-
   override alarm(): void {
     this.#alarm.rang()
     this.#give({ kind: 'wake' })
-    const sockets = new Map(
-      [...this.#machine.subscribers].map(([socket, each]) => [this.#leaseId(each), socket]),
-    )
-    this.#leases.check((id) => {
-      const socket = sockets.get(id)
-      return socket && { socket, close: () => this.#remove(socket, 'lease-ended') }
-    })
-  }
-
-  /** Begins with the node, so that the Worker finds this object for a renewal. */
-  #leaseId({ tab }: Subscriber): string {
-    return `${this.#machine.tree.node}:${tab}`
+    this.sockets.checkLeases()
   }
 
   async #handle(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
     for (const frame of frames) {
-      const subscriber = this.#machine.subscribers.get(socket)
-      if (subscriber === undefined) return
-      const lease = this.#leases.get(this.#leaseId(subscriber))
+      if (!this.#machine.subscribers.has(socket)) return
+      const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
       const verify = this.#give({ kind: 'frame', socket, frame, maySend })
       if (verify !== undefined) await this.#verify(verify, lease)
@@ -232,7 +190,7 @@ export class TopicRelay extends EdgeObject<Settings> {
     const isGenuine = await (message === undefined
       ? signatures.isSpeaker(speaker)
       : signatures.isMessageOf(speaker, message))
-    if (!isGenuine) return this.#remove(socket, 'malformed')
+    if (!isGenuine) return this.sockets.close(socket, 'malformed')
     const allowed =
       message === undefined && lease !== undefined ? await this.#endorsed(speaker, lease) : speaker
     if (allowed !== undefined) this.#give({ kind: 'verified', socket, speaker: allowed, message })
@@ -301,13 +259,12 @@ export class TopicRelay extends EdgeObject<Settings> {
         return void this.#calls.add(call)
       }
       case 'save':
-        return effect.socket.serializeAttachment(effect.subscriber)
+        return this.sockets.save(effect.socket, effect.subscriber)
       case 'store':
         if (effect.stored === undefined) return void this.ctx.storage.kv.delete(TREE_KEY)
         return this.ctx.storage.kv.put(TREE_KEY, effect.stored)
       case 'close':
-        effect.socket.serializeAttachment(null)
-        return closeWith(effect.socket, effect.code)
+        return this.sockets.remove(effect.socket, effect.code)
     }
   }
 
@@ -318,21 +275,7 @@ export class TopicRelay extends EdgeObject<Settings> {
     this.#give({ kind: 'reply', from: node, call, tally })
   }
 
-  /** Removes subscribers that have stopped pinging. */
-  #sweep(nowMs: number): void {
-    if (nowMs < this.#sweepAtMs) return
-    this.#sweepAtMs = nowMs + TOPIC_SILENCE_MS / 2
-    for (const [socket, { joinedAtMs }] of [...this.#machine.subscribers]) {
-      const heardAtMs = this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? joinedAtMs
-      if (nowMs - heardAtMs > TOPIC_SILENCE_MS) this.#remove(socket, 'vanished')
-    }
-  }
-
-  #remove(socket: WebSocket, code?: RefusalCode): void {
-    // If the close of a socket wakes the object, workerd 1.20261208.1 leaves it out of `getWebSockets`. It may carry the replay log.
-    const log = (socket.deserializeAttachment() as Subscriber | null)?.log
-    socket.serializeAttachment(null)
-    if (code !== undefined) closeWith(socket, code)
-    this.#give({ kind: 'leave', socket, log })
+  #sweep(): void {
+    this.sockets.sweep(TOPIC_SILENCE_MS / 2)
   }
 }

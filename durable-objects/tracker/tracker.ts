@@ -2,7 +2,6 @@
 // It stores nothing: memberships are saved with their sockets, and after hibernation it collects its swarms from all objects.
 
 import { shardOf } from '../../protocol/core/names.ts'
-import type { ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { TRACKER_LIMITS, TRACKER_REBUILD_MS, TRACKER_SHARDS } from '../../protocol/tracker/limits.ts'
 import {
   type Membership,
@@ -12,8 +11,8 @@ import {
 } from '../../protocol/tracker/requests.ts'
 import { type SocketId, type SwarmCounts, Swarms } from '../../protocol/tracker/swarms.ts'
 import { CompatSockets } from '../core/compat-sockets.ts'
-import { EdgeObject } from '../core/edge-object.ts'
 import { Shards } from '../core/shards.ts'
+import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
 
 type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]
 
@@ -24,7 +23,7 @@ interface Shard {
   deliver(to: SocketId, frame: string): Promise<void> | undefined
 }
 
-interface Bindings extends ProtectionSettings {
+interface Bindings extends SocketSettings {
   readonly TRACKERS: { getByName(name: string): Shard }
   readonly TRACKER_SHARDS?: string | number
 }
@@ -35,11 +34,17 @@ interface Saved {
   readonly joined: Memberships
 }
 
-export class Tracker extends EdgeObject<Bindings> {
-  readonly #sockets = new CompatSockets<Saved>(this.ctx, this.env, TRACKER_LIMITS, (_, { id, joined }) => {
-    this.#socketOf.delete(id)
-    for (const hash of joined.keys()) void this.#request(id, { kind: 'leave', hash })
-  })
+export class Tracker extends SocketObject<Bindings> {
+  protected readonly className = 'Tracker'
+  protected readonly sockets = new CompatSockets<Saved>(
+    this.ctx,
+    this.env,
+    TRACKER_LIMITS,
+    (_, { id, joined }) => {
+      this.#socketOf.delete(id)
+      for (const hash of joined.keys()) void this.#request(id, { kind: 'leave', hash })
+    },
+  )
   readonly #socketOf = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
@@ -54,37 +59,29 @@ export class Tracker extends EdgeObject<Bindings> {
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    for (const socket of this.#sockets.all)
-      this.#socketOf.set(this.#sockets.savedOf(socket)?.id ?? '', socket)
+    for (const socket of this.sockets.all.keys())
+      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
 
-  override fetch(request: Request): Response {
-    return this.#sockets.accept(request, (socket) => {
+  protected accept(newcomer: Newcomer): Answer {
+    return this.sockets.accept(newcomer, (socket) => {
       const id = `${this.#shards.own} ${crypto.randomUUID().slice(-12)}`
-      this.#sockets.save(socket, { id, joined: new Map() })
+      this.sockets.keep(socket, { id, joined: new Map() })
       this.#socketOf.set(id, socket)
     })
   }
 
   override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
-    const fields = this.#sockets.readJson(socket, data)
-    const saved = this.#sockets.savedOf(socket)
+    const fields = this.sockets.readJson(socket, data)
+    const saved = this.sockets.savedOf(socket)
     if (fields === undefined || saved === undefined) return undefined
     const before = saved.joined.get(fields.info_hash as string)
     const request = readTrackerRequest(fields, saved.joined, Date.now(), Math.random)
     if (request === undefined) return undefined
     if (request.kind === 'scrape') return this.#scrape(socket, request.hashes)
-    if (request.kind === 'failure') return void this.#sockets.send(socket, request.reply)
-    if (saved.joined.get(request.hash) !== before) this.#sockets.save(socket, saved)
+    if (request.kind === 'failure') return void this.sockets.send(socket, request.reply)
+    if (saved.joined.get(request.hash) !== before) this.sockets.keep(socket, saved)
     return this.#request(saved.id, request)
-  }
-
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    this.#sockets.close(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.#sockets.refuse(socket, 'internal')
   }
 
   /** Takes a request for a swarm of this object. */
@@ -103,7 +100,7 @@ export class Tracker extends EdgeObject<Bindings> {
   /** Returns the sockets of this object that are in swarms of that object. */
   membersFor(shard: number): Members {
     return [...this.#socketOf].flatMap(([id, socket]) => {
-      const joined = this.#sockets.isAlive(socket) ? this.#sockets.savedOf(socket)?.joined : undefined
+      const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
       return [...(joined ?? [])]
         .filter(([hash]) => shardOf(hash, this.#shardCount) === shard)
         .map(([hash, membership]) => [hash, id, membership] as const)
@@ -112,7 +109,7 @@ export class Tracker extends EdgeObject<Bindings> {
 
   deliver(to: SocketId, frame: string): undefined {
     const socket = this.#socketOf.get(to)
-    if (socket !== undefined) this.#sockets.send(socket, frame)
+    if (socket !== undefined) this.sockets.send(socket, frame)
   }
 
   probe(): { readonly swarms: number } {
@@ -130,7 +127,7 @@ export class Tracker extends EdgeObject<Bindings> {
       groups.map(([at, own]) => this.#shards.call(at, (shard) => shard.counts(own))),
     )
     const files = found.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
-    this.#sockets.send(socket, JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }))
+    this.sockets.send(socket, JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }))
   }
 
   #rebuildIfDue(): Promise<void> | undefined {

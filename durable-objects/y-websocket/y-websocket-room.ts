@@ -5,7 +5,6 @@ import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
 import { type Amount, NOTHING, plus } from '../../protocol/core/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
-import type { ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { type AwarenessClock, AwarenessTable } from '../../protocol/y-websocket/awareness.ts'
 import {
   AWARENESS_QUERY,
@@ -21,7 +20,7 @@ import {
   Y_WEBSOCKET_LIMITS,
 } from '../../protocol/y-websocket/limits.ts'
 import { CompatSockets } from '../core/compat-sockets.ts'
-import { EdgeObject } from '../core/edge-object.ts'
+import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
 import { deleteEverything } from '../core/storage-events.ts'
 import { Expiry, type ExpirySettings } from './expiry.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
@@ -39,9 +38,10 @@ interface Waiting {
   hasLiveUpdate: boolean
 }
 
-type Settings = ProtectionSettings & ExpirySettings & BookkeeperEnv
+type Settings = SocketSettings & ExpirySettings & BookkeeperEnv
 
-export class YWebsocketRoom extends EdgeObject<Settings> {
+export class YWebsocketRoom extends SocketObject<Settings> {
+  protected readonly className = 'YWebsocketRoom'
   #document = new StoredYDoc(this.ctx.storage)
   readonly #expiry = new Expiry(this.ctx.storage, this.env)
   readonly #budget = new Budget(this.env, Date.now)
@@ -50,7 +50,7 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
   /** Runs for `WRITE_INTERVAL_MS` after each write. */
   #pause: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
-  readonly #sockets = new CompatSockets<readonly AwarenessClock[]>(
+  protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
     this.ctx,
     this.env,
     Y_WEBSOCKET_LIMITS,
@@ -63,18 +63,18 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    for (const socket of this.#sockets.all)
-      this.#awareness.restore(socket, this.#sockets.savedOf(socket) ?? [])
+    for (const socket of this.sockets.all.keys())
+      this.#awareness.restore(socket, this.sockets.savedOf(socket) ?? [])
   }
 
-  override fetch(request: Request): Response {
-    return this.#sockets.accept(request, (socket) => {
+  protected accept(newcomer: Newcomer): Answer {
+    return this.sockets.accept(newcomer, (socket) => {
       // Only the sockets of a closed edge have an end. Opening an empty document must write nothing.
-      if (this.#sockets.clientOf(socket).untilMs !== undefined) this.#expiry.cancel()
+      if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
       else if (!this.#document.isEmpty) this.#expiry.start()
       this.#requestDifference(socket)
       this.#sendAwareness(socket)
-      for (const other of this.#awareness.socketsToQuery()) this.#sockets.send(other, AWARENESS_QUERY)
+      for (const other of this.#awareness.socketsToQuery()) this.sockets.send(other, AWARENESS_QUERY)
     })
   }
 
@@ -82,36 +82,28 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
     // A client would reconnect after the usual refusal, and send the same update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
-      return this.#sockets.close(socket, CLOSE_DOCUMENT_FULL, 'too-large')
-    if (!this.#sockets.charge(socket, bytes.length)) return
+      return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
+    if (!this.sockets.charge(socket, bytes.length)) return
     const frame = parseYjsFrame(bytes)
-    if (frame === undefined) this.#sockets.refuse(socket, 'malformed')
+    if (frame === undefined) this.sockets.close(socket, 'malformed')
     else if (frame.kind === 'awareness') this.#receiveAwareness(socket, frame.entries)
     else if (frame.kind === 'query') this.#sendAwareness(socket)
     else if (frame.kind === 'state-vector') this.#sendDifference(socket, frame.bytes)
     else if (frame.kind !== 'unknown') this.#receiveUpdate(socket, frame.bytes, frame.kind)
   }
 
-  override webSocketClose(socket: WebSocket, code: number, reason: string): void {
-    this.#sockets.close(socket, code, reason)
-  }
-
-  override webSocketError(socket: WebSocket): void {
-    this.#sockets.refuse(socket, 'internal')
-  }
-
   override async alarm(): Promise<void> {
-    if (!this.#expiry.hasExpired(this.#sockets.all.length > 0)) return
+    if (!this.#expiry.hasExpired(this.sockets.all.size > 0)) return
     this.#document = new StoredYDoc(this.ctx.storage)
     await deleteEverything(this.ctx.storage)
   }
 
   probe(): { readonly sockets: number } {
-    return { sockets: this.#sockets.all.length }
+    return { sockets: this.sockets.all.size }
   }
 
   #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
-    const { payer, untilMs } = this.#sockets.clientOf(socket)
+    const { payer, untilMs } = this.sockets.tagsOf(socket)
     const waiting = this.#waiting.get(socket) ?? {
       payer,
       expires: untilMs === undefined,
@@ -135,7 +127,7 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
         await this.#write(socket, waiting).catch((error) => {
           const quota = quotaProblemOf(error)
           if (quota === undefined) throw error
-          this.#sockets.close(socket, CLOSE_QUOTA, `quota ${quota}`)
+          this.sockets.closed(socket, CLOSE_QUOTA, `quota ${quota}`)
         })
       this.#waiting.clear()
       this.#waitingBytes = 0
@@ -148,8 +140,8 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
     const keptDays = this.#expiry.keptDays(expires)
     const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), keptDays })
     const applied = await this.#document.apply(updates, pay)
-    if (applied === 'malformed') return this.#sockets.refuse(socket, applied)
-    if (applied === 'too-large') return this.#sockets.close(socket, CLOSE_DOCUMENT_FULL, applied)
+    if (applied === 'malformed') return this.sockets.close(socket, applied)
+    if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
     if (applied.change !== undefined) {
       if (expires && opening !== NOTHING) this.#expiry.start()
       // The sender gets the change too, because Yjs may have removed redundant formatting.
@@ -159,15 +151,15 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
   }
 
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
-    const isFirst = this.#sockets.savedOf(socket) === undefined
+    const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
-    if (isFirst || changed.length > 0) this.#sockets.save(socket, this.#awareness.clocksOf(socket))
+    if (isFirst || changed.length > 0) this.sockets.keep(socket, this.#awareness.clocksOf(socket))
     // The sender gets its own entries too, because it reconnects after 30 s without a frame.
     if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
     // A client reconnects with its old clock, which the others ignore. It raises the clock when it
     // receives its own removal.
     if (isFirst && changed.length === 1)
-      this.#sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
+      this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
   }
 
   #requestDifference(socket: WebSocket): void {
@@ -176,7 +168,7 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
 
   #sendDifference(socket: WebSocket, stateVector: Uint8Array): void {
     const difference = this.#document.difference(stateVector)
-    if (difference === undefined) this.#sockets.refuse(socket, 'malformed')
+    if (difference === undefined) this.sockets.close(socket, 'malformed')
     else this.#answer(socket, syncFrame('difference', difference))
   }
 
@@ -186,10 +178,10 @@ export class YWebsocketRoom extends EdgeObject<Settings> {
 
   /** Answers count against the socket's rate, because four bytes can request the whole document. */
   #answer(socket: WebSocket, frame: Uint8Array): void {
-    if (this.#sockets.charge(socket, frame.length)) this.#sockets.send(socket, frame)
+    if (this.sockets.charge(socket, frame.length)) this.sockets.send(socket, frame)
   }
 
   #broadcast(frame: Uint8Array): void {
-    for (const socket of this.#sockets.all) this.#sockets.send(socket, frame)
+    for (const socket of this.sockets.all.keys()) this.sockets.send(socket, frame)
   }
 }

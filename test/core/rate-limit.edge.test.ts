@@ -3,7 +3,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
+import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/rate-limit/request-limits.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
@@ -115,9 +115,10 @@ describe('address', () => {
           Upgrade: 'websocket',
           [JOIN_HEADER]: toBase64url(encode(join)),
           [GRANT_HEADER]: toBase64url(new Uint8Array(10)),
-          [ADDRESS_HEADER]: address,
         }
-        const response = await roomObject('crowd').fetch('https://edge.example/', { headers } as never)
+        const url = new URL('https://edge.example/')
+        setSocketCaller(url, { address })
+        const response = await roomObject('crowd').fetch(url, { headers } as never)
         return RoomSocket.of(response as never, join)
       }
       const [first] = [await comes('a'), await comes('a')]

@@ -3,7 +3,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { setCompatClient } from '../../protocol/core/compat/client.ts'
+import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { shardOf } from '../../protocol/core/names.ts'
 import { ADDRESS_CONNECTIONS_MAX } from '../../protocol/core/rate-limit/gateway-limits.ts'
 import {
@@ -107,7 +107,7 @@ it('tracker: limits the swarms of a socket, also after hibernation', async () =>
 it('tracker: limits the open sockets of an address, and counts no silent socket', async () => {
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
-    setCompatClient(url, { address })
+    setSocketCaller(url, { address })
     const answer = await TRACKERS.getByName('address/0').fetch(url, { headers: { Upgrade: 'websocket' } })
     answer.webSocket?.accept()
     return answer.status

@@ -13,7 +13,7 @@ import {
 } from '../../protocol/y-websocket/frames.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { compatClient } from '../support/edge/compat-client.ts'
-import { testCompatRules } from '../support/edge/compat-rules.ts'
+import { later, testCompatRules } from '../support/edge/compat-rules.ts'
 import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 
 const objectOf = (room: string) =>
@@ -85,18 +85,18 @@ it('y-websocket: an update with a gap makes the room request the missing edits',
   expect(alice.count('update')).toBe(0)
 })
 
-it('y-websocket: a socket receives no update after its access has ended', async () => {
-  const expired = await open('expiry')
-  await runInDurableObject(objectOf('expiry'), (_, ctx) => {
-    for (const socket of ctx.getWebSockets())
-      socket.serializeAttachment({ ...socket.deserializeAttachment(), untilMs: 1 })
-  })
-  await evictDurableObject(objectOf('expiry'))
-  const alice = await open('expiry')
-  for (const frame of keystrokes(1)) alice.socket.send(frame)
-  expect(await expired.closed).toBe('lease-ended')
-  expect(expired.count('update')).toBe(0)
-})
+it('y-websocket: a socket receives no update after its access has ended', () =>
+  deployedWith(CLOSED, async () => {
+    const until = async (ms: number) =>
+      open(`expiry?token=${await createToken(TOKEN_SECRET, { expiresAt: new Date(Date.now() + ms) })}`)
+    const [expired, alice] = [await until(10_000), await until(60_000)]
+    await evictDurableObject(objectOf('expiry'))
+    await later(11_000, async () => {
+      for (const frame of keystrokes(1)) alice.socket.send(frame)
+      expect(await expired.closed).toBe('lease-ended')
+    })
+    expect(expired.count('update')).toBe(0)
+  }))
 
 testCompatRules({
   name: 'y-websocket',

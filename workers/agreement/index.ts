@@ -8,16 +8,12 @@ import {
   type RoomLists,
   settingOfRoom,
 } from '../../protocol/agreement/settings.ts'
-import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { leaseRoute } from '../core/access/authorization.ts'
-import { payerHeader } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { addressHeader, addressOf, keyedHash } from '../core/middleware/client-address.ts'
+import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import { described, networkName, roomName, text } from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
@@ -44,19 +40,16 @@ export const agreement: EdgeFeature = {
   objects: { AGREEMENT_LOGS: 'AgreementLog' },
   settings: AGREEMENT_SETTINGS,
   routes: {
-    'GET /v1/agreements/:room': {
+    ...socketRoute('/v1/agreements/:room', {
       summary: "Open the socket of a room's agreement",
       access: { right: 'join' },
       description:
         'Join and pass are subprotocols, as for a room. The frames are in protocol/agreement/README.md.',
-      priority: 'high',
       path,
       query,
-      answers: { 101: SOCKET },
-      errors: { 426: ['upgrade-required'] },
       handler: openLog,
-    },
-    'POST /v1/agreements/:room/lease': leaseRoute({ access: { right: 'join' }, path, query }, logOf),
+      objectOf: logOf,
+    }),
     'DELETE /v1/agreements/:room': {
       summary: "Delete a room's agreement and lift its bans, so that the room can found a new one",
       access: 'admin',
@@ -91,15 +84,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
     block: await blockOf(c),
     pass: c.get('newPass') ?? '',
   }
-  const headers = {
-    Upgrade: 'websocket',
-    'Sec-WebSocket-Protocol': SUBPROTOCOL,
-    [CALLER_HEADER]: JSON.stringify(caller),
-    ...leaseHeader(c.get('lease')),
-    ...(await addressHeader(request, c.env)),
-    ...(await payerHeader(c)),
-  }
-  return log.fetch(new Request(c.req.url, { headers }))
+  return log.fetch(await socketRequest(c, { [CALLER_HEADER]: JSON.stringify(caller) }))
 }
 
 /** A block is a /24 of IPv4, or a /48 of IPv6. */

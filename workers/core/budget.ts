@@ -1,6 +1,6 @@
 // Decides who pays for what a request writes (protocol/core/budget/machine.ts), and pays for it.
 
-import { Budget, PAYER_HEADER, type Payer } from '../../protocol/core/budget/budget.ts'
+import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/budget/limits.ts'
 import type { Cost } from '../../protocol/core/budget/machine.ts'
 import type { EdgeContext } from './feature.ts'
@@ -15,12 +15,6 @@ export async function payerOf(c: EdgeContext, userId = userIdOf(c)): Promise<Pay
   if (address === undefined) return undefined
   const hash = await keyedHash(c.env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
-}
-
-/** Returns the header that tells an object who pays for the writes of a socket. */
-export async function payerHeader(c: EdgeContext): Promise<Record<string, string>> {
-  const payer = await payerOf(c)
-  return payer === undefined ? {} : { [PAYER_HEADER]: `${payer}` }
 }
 
 /** Pays for a write and makes it. The cost is refunded if `wrote` says that nothing was stored. */

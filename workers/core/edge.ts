@@ -5,6 +5,7 @@ import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
 import { untilTomorrowMs } from '../../protocol/core/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
+import { noteAuthorizeHook } from '../../protocol/core/crypto/admission/fingerprint.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
 import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
@@ -31,6 +32,7 @@ const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
 const PRIORITIES: Readonly<Record<string, Priority>> = { PUT: 'normal', POST: 'normal', DELETE: 'normal' }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
+  if (authorize !== undefined) noteAuthorizeHook()
   const app = new Hono<Edge>()
   const routes = Object.fromEntries(features.flatMap((feature) => Object.entries(feature.routes ?? {})))
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))

@@ -1,9 +1,7 @@
 // Shared documents: opens the socket of a document's log, and says which documents have changed.
 
-import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import {
   DOCUMENT_HEADERS,
   READ_SUBPROTOCOL_PREFIX,
@@ -15,13 +13,10 @@ import {
   DOCUMENT_IDLE_MS,
   SYNC_DOCUMENTS_MAX,
 } from '../../protocol/documents/limits.ts'
-import { leaseRoute } from '../core/access/authorization.ts'
-import { payerHeader } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { addressHeader } from '../core/middleware/client-address.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import { base64urlOf, bytes, described, flag, json, list, networkName } from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
@@ -42,17 +37,15 @@ export const documents: EdgeFeature = {
   objects: { DOCUMENT_LOGS: 'DocumentLog' },
   settings: { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS },
   routes: {
-    'GET /v1/documents/:id': {
+    ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',
       access: { right: 'join' },
       description: 'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
-      priority: 'high',
       path,
       query,
-      answers: { 101: SOCKET },
-      errors: { 426: ['upgrade-required'] },
       handler: openLog,
-    },
+      objectOf: logOf,
+    }),
     'POST /v1/documents/sync': {
       summary: 'Find out which shared documents have changed',
       priority: 'low',
@@ -62,7 +55,6 @@ export const documents: EdgeFeature = {
       answers: { 200: json('For each document: true if the caller should open its socket', list(flag)) },
       handler: findNews,
     },
-    'POST /v1/documents/:id/lease': leaseRoute({ access: { right: 'join' }, path, query }, logOf),
   },
 }
 
@@ -91,13 +83,8 @@ async function openLog(c: EdgeContext): Promise<Response> {
     .find((each) => each.startsWith(READ_SUBPROTOCOL_PREFIX))
   if (read === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   const headers = {
-    Upgrade: 'websocket',
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
-    ...leaseHeader(c.get('lease')),
-    ...(await addressHeader(c.req.raw, c.env)),
-    ...(await payerHeader(c)),
-    'Sec-WebSocket-Protocol': SUBPROTOCOL,
   }
-  return logOf(c).fetch(new Request(c.req.url, { headers }))
+  return logOf(c).fetch(await socketRequest(c, headers))
 }

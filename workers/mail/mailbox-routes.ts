@@ -1,13 +1,12 @@
 // Routes of a mailbox: its socket, the prekeys that its owner publishes, and the access rules for senders.
 
-import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { KIB } from '../../protocol/core/units.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import {
   joinBundle,
@@ -20,13 +19,13 @@ import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { ACCESS_KEY_BYTES, type PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
-import { leaseRoute } from '../core/access/authorization.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressHeader, limitedAddress } from '../core/middleware/client-address.ts'
+import { limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-buckets.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
+import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import {
   base64url,
   base64urlOf,
@@ -87,17 +86,14 @@ const path = { id: peerId }
 const query = mailboxQuery
 
 export const mailboxRoutes: Routes = {
-  'GET /v1/mailboxes/:id': {
+  ...socketRoute('/v1/mailboxes/:id', {
     summary: 'Open the socket of a mailbox, as its owner',
     access: OWNER,
-    priority: 'high',
     path,
     query,
-    answers: { 101: { description: 'The socket. If it is refused, it says why and closes' } },
-    errors: { 426: ['upgrade-required'] },
     handler: openMailbox,
-  },
-  'POST /v1/mailboxes/:id/lease': leaseRoute({ access: OWNER, path, query }, deviceMailbox),
+    objectOf: deviceMailbox,
+  }),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",
     access: SENDER,
@@ -166,18 +162,13 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
   if (hello === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
-  const headers = new Headers({
-    Upgrade: 'websocket',
+  const headers = {
     [HELLO_HEADER]: toBase64url(encodeMail(hello)),
     [GRANT_HEADER]: toBase64url(c.get('pass').grant),
-    ...leaseHeader(c.get('lease')),
-    ...(await addressHeader(c.req.raw, c.env)),
-    // The mailbox does not get the other offered subprotocols, because one of them is the pass.
-    'Sec-WebSocket-Protocol': SUBPROTOCOL,
-  })
+  }
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
-  return stub.fetch(new Request(c.req.url, { headers }))
+  return stub.fetch(await socketRequest(c, headers))
 }
 
 async function listDevices(c: EdgeContext): Promise<Response> {

@@ -1,6 +1,5 @@
 // What a mailbox learns about a sender: a hash of its network address, and its stamp for a prekey.
 
-import { ADDRESS_HEADER } from '../../protocol/core/rate-limit/connection-limit.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import {
@@ -11,10 +10,10 @@ import {
 } from '../../protocol/mail/crypto/put-proof.ts'
 import type { PrekeyDraw } from '../../protocol/mail/mailbox/types.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { addressHeader } from '../core/middleware/client-address.ts'
+import { addressTag } from '../core/middleware/client-address.ts'
 
-export async function senderAddress(c: EdgeContext): Promise<string | undefined> {
-  return (await addressHeader(c.req.raw, c.env))[ADDRESS_HEADER]
+export function senderAddress(c: EdgeContext): Promise<string | undefined> {
+  return addressTag(c.req.raw, c.env)
 }
 
 /** An invalid stamp counts as a missing one. */

@@ -2,13 +2,13 @@
 // Only the bindings in `edge({ parties })` are served. partyserver's own router serves every binding, and would expose those of the edge.
 
 import { userJson } from '../../protocol/core/access/access.ts'
-import { setCompatClient } from '../../protocol/core/compat/client.ts'
+import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/names.ts'
 import type { AdmittedClient } from '../core/access/compat-clients.ts'
 import type { EdgeContext, EdgeFeature, Route, Routes } from '../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../core/refusal.ts'
 import { type CompatObjects, refuseIfFull } from '../core/routes/compat-socket.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { SOCKET } from '../core/routes/socket.ts'
 import { described, roomName, text } from '../core/schema.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
@@ -70,7 +70,7 @@ async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string
 
 function partyRequest(original: Request, server: string, { client, access }: AdmittedClient): Request {
   const url = new URL(original.url)
-  setCompatClient(url, client)
+  setSocketCaller(url, client)
   if (access === undefined) url.searchParams.delete(USER_PARAMETER)
   else url.searchParams.set(USER_PARAMETER, userJson(access))
   const request = new Request(url, original)

@@ -15,7 +15,7 @@ import {
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { SOCKET } from '../core/routes/socket.ts'
 import { described, json, networkName, object, text } from '../core/schema.ts'
 
 interface Bindings extends Env {

@@ -1,9 +1,7 @@
 // Topics: admits a subscriber as a room would, and finds the relay object that has room for it.
 
-import { leaseHeader } from '../../protocol/core/access/lease.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import {
   isNode,
   RELAY_HEADER,
@@ -15,11 +13,9 @@ import {
 } from '../../protocol/topics/address.ts'
 import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import type { Newcomer, Redirect } from '../../protocol/topics/relay/types.ts'
-import { leaseRoute } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { addressHeader } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import { described, networkName, roomName, text } from '../core/schema.ts'
 import { topicListRoute } from './topic-list.ts'
 
@@ -45,21 +41,19 @@ export const topics: EdgeFeature = {
   objects: { TOPIC_RELAYS: 'TopicRelay', TOPIC_REGISTRIES: 'TopicRegistry' },
   settings: TOPIC_SETTINGS,
   routes: {
-    'GET /v1/topics/:room': {
+    ...socketRoute('/v1/topics/:room', {
       summary: 'Subscribe to a topic over a WebSocket',
       access: { right: 'join' },
       description:
         'Join and pass are subprotocols, as for a room. The frames are in protocol/topics/frames.ts.',
-      priority: 'high',
       path,
       query,
-      answers: { 101: SOCKET },
-      errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
+      errors: { 400: ['bad-name'] },
       handler: subscribe,
-    },
-    'POST /v1/topics/:room/lease': leaseRoute({ access: { right: 'join' }, path, query }, (c) => {
-      const [node = ''] = (c.req.query('lease') ?? '').split(':')
-      return isNode(node) ? relayOf(c, topicOf(c), node) : undefined
+      objectOf: (c) => {
+        const [node = ''] = (c.req.query('lease') ?? '').split(':')
+        return isNode(node) ? relayOf(c, topicOf(c), node) : undefined
+      },
     }),
     'GET /network/topics': topicListRoute,
   },
@@ -95,21 +89,13 @@ function subscribe(c: EdgeContext): Promise<Response> {
 
 /** Follows the redirects of relay objects. Each leads one level down, or once from a cached node to the root. */
 async function joinTree(c: EdgeContext, topic: TopicAddress, newcomer: Newcomer): Promise<Response> {
-  const headers = {
-    Upgrade: 'websocket',
-    'Sec-WebSocket-Protocol': SUBPROTOCOL,
-    ...leaseHeader(c.get('lease')),
-    ...(await addressHeader(c.req.raw, c.env)),
-  }
   const key = relayObjectName(topic, newcomer.region)
   const last = lastNodes.get(key)
   let node = last !== undefined && Date.now() < last.untilMs ? last.node : ROOT
   let redirect: Redirect | undefined
   for (;;) {
     const about = { [RELAY_HEADER.newcomer]: encodeURIComponent(JSON.stringify({ ...newcomer, redirect })) }
-    const response = await relayOf(c, topic, node).fetch(
-      new Request(c.req.url, { headers: { ...headers, ...about }, redirect: 'manual' }),
-    )
+    const response = await relayOf(c, topic, node).fetch(await socketRequest(c, about))
     const next = response.headers.get(RELAY_HEADER.redirect)
     if (next === null) {
       if (lastNodes.size >= LAST_NODES_MAX) lastNodes.clear()

@@ -4,7 +4,7 @@ import { shardOf } from '../../protocol/core/names.ts'
 import { TRACKER_SHARDS } from '../../protocol/tracker/limits.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
 import { type CompatObjects, passSocket } from '../core/routes/compat-socket.ts'
-import { SOCKET } from '../core/routes/rooms.ts'
+import { SOCKET } from '../core/routes/socket.ts'
 import { described, networkName, text } from '../core/schema.ts'
 
 interface Bindings extends Env {

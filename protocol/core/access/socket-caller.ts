@@ -7,6 +7,8 @@ export interface SocketCaller {
   readonly address?: string | undefined
   /** Its id on the blacklist, as base64url. For a client of another library this is a hash of its user, or else of its address. */
   readonly peer?: string | undefined
+  /** Who pays for what it stores (protocol/core/budget/budget.ts). */
+  readonly payer?: number | undefined
   /** On a closed edge, when the access of another library's client ends. Waypost's own clients have leases instead. */
   readonly untilMs?: number | undefined
 }

@@ -12,14 +12,6 @@ import { quotaError } from './quota.ts'
 /** Who pays for a write. Undefined for clients without an address, as on a developer's machine, whose writes are not limited. */
 export type Payer = number | undefined
 
-/** The Worker names the payer of a socket in this header. */
-export const PAYER_HEADER = 'X-Waypost-Payer'
-
-export function payerIn(headers: { get(name: string): string | null }): Payer {
-  const payer = headers.get(PAYER_HEADER)
-  return payer === null ? undefined : Number(payer)
-}
-
 export interface BudgetStatus {
   /** Says what has run out, if anything has. */
   readonly exhausted: string | undefined

@@ -16,8 +16,3 @@ export interface ProtectionSettings {
 export function connectionsMax(settings: ProtectionSettings): number {
   return RATE_CONNECTIONS.read('RATE_CONNECTIONS', settings.RATE_CONNECTIONS)
 }
-
-/**
- * Header of an upgrade, set by the Worker: a keyed hash of the client's address. Objects count addresses with it, and do not learn them.
- */
-export const ADDRESS_HEADER = 'X-Waypost-Address'

@@ -44,7 +44,7 @@ export function describe(member: Member, metadata: Uint8Array, keptBytes: number
   return !equalBytes(before, member.metadata)
 }
 
-const RECORD_VERSION = 2
+export const RECORD_VERSION = 2
 const ADDRESS_AT = 1
 const PEER_AT = ADDRESS_AT + 4
 const SESSION_AT = PEER_AT + PEER_BYTES

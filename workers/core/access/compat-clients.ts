@@ -2,7 +2,8 @@
 // The blacklist knows them by their user, or else by their address (decision 24).
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import type { CompatClient } from '../../../protocol/core/compat/client.ts'
+import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { admissionFingerprint } from '../../../protocol/core/crypto/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { payerOf } from '../budget.ts'
@@ -16,7 +17,7 @@ import { accessMode, allowedAccess } from './authorization.ts'
 const SOCKET_LIFETIME_MS = 3_600_000
 
 export interface AdmittedClient {
-  readonly client: CompatClient
+  readonly client: SocketCaller
   /** Undefined on an open edge. */
   readonly access: Access | undefined
 }
@@ -34,7 +35,13 @@ export async function admitCompatClient(c: EdgeContext, room: string): Promise<H
   if (refusal !== undefined) return refusal
   const untilMs = access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
   const payer = await payerOf(c, access?.userId)
-  const client = { untilMs, payer, address: address && toBase64url(address), peer: peer && toBase64url(peer) }
+  const client = {
+    fingerprint: admissionFingerprint(c.env),
+    untilMs,
+    payer,
+    address: address && toBase64url(address),
+    peer: peer && toBase64url(peer),
+  }
   c.set('compat', { client, access })
   return undefined
 }

@@ -4,7 +4,6 @@
 import { keptHmacKeys } from '../../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { ADDRESS_HEADER } from '../../../protocol/core/rate-limit/connection-limit.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import type { Env } from '../feature.ts'
@@ -19,11 +18,10 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
   return addressOf(request) ?? (settings(env).RATE_LOCAL === 'on' ? 'local' : undefined)
 }
 
-/** Returns a header for the upgrade that the object gets. */
-export async function addressHeader(request: Request, env: Env): Promise<Readonly<Record<string, string>>> {
+/** Returns the name under which objects count an address, or undefined if addresses are not limited. */
+export async function addressTag(request: Request, env: Env): Promise<string | undefined> {
   const mac = await hashAddress(request, env, 'a socket')
-  if (mac === undefined) return {}
-  return { [ADDRESS_HEADER]: toBase64url(mac.subarray(0, TAG_BYTES)) }
+  return mac && toBase64url(mac.subarray(0, TAG_BYTES))
 }
 
 /** Returns a keyed hash that differs for each purpose, or undefined if addresses are not limited. */

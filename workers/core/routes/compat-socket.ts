@@ -1,6 +1,6 @@
 // Passes the socket of another library's client to a Durable Object.
 
-import { setCompatClient } from '../../../protocol/core/compat/client.ts'
+import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { roomObjectName } from '../../../protocol/core/names.ts'
 import type { EdgeContext, Namespace } from '../feature.ts'
 import { refuse } from '../refusal.ts'
@@ -15,7 +15,7 @@ export async function passSocket(
   headers: Readonly<Record<string, string>> = {},
 ): Promise<Response> {
   const url = new URL('/', c.req.url)
-  setCompatClient(url, c.get('compat').client)
+  setSocketCaller(url, c.get('compat').client)
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
   return refuseIfFull(c, await objects.getByName(roomObjectName(c.get('network'), name)).fetch(request))
 }

@@ -1,0 +1,62 @@
+// The routes of a socket that Waypost's own clients open, and the request with which the Worker hands it to a Durable Object.
+
+import { leaseHeader } from '../../../protocol/core/access/lease.ts'
+import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { admissionFingerprint } from '../../../protocol/core/crypto/admission/fingerprint.ts'
+import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import { leaseRoute } from '../access/authorization.ts'
+import { payerOf } from '../budget.ts'
+import type { EdgeContext, Route, Routes } from '../feature.ts'
+import { addressTag } from '../middleware/client-address.ts'
+
+export const SOCKET = { description: 'The socket. If it is refused, it says why and closes' }
+
+interface SocketRoute
+  extends Required<Pick<Route, 'summary' | 'access' | 'path' | 'query' | 'handler'>>,
+    Pick<Route, 'description' | 'errors'> {
+  /** Returns the object that holds the socket whose lease is being renewed. */
+  readonly objectOf: Parameters<typeof leaseRoute>[1]
+}
+
+/**
+ * Returns the route that opens a socket, and the route that renews its lease on a closed edge.
+ *
+ * @example
+ * socketRoute('/v1/boards/:room', {
+ *   summary: 'Open a board', access: { right: 'join' }, path, query, objectOf: boardOf,
+ *   handler: async (c) => boardOf(c).fetch(await socketRequest(c, {})),
+ * })
+ */
+export function socketRoute(pattern: `/${string}`, { objectOf, errors, ...route }: SocketRoute): Routes {
+  const { access, path, query } = route
+  const open: Route = {
+    ...route,
+    priority: 'high',
+    answers: { 101: SOCKET },
+    errors: { ...errors, 426: ['upgrade-required'] },
+  }
+  return {
+    [`GET ${pattern}`]: open,
+    [`POST ${pattern}/lease`]: leaseRoute({ access, path, query }, objectOf),
+  }
+}
+
+/** Returns the upgrade request for the object. It has none of the client's own headers, because they contain the pass and the token. */
+export async function socketRequest(c: EdgeContext, own: Readonly<Record<string, string>>): Promise<Request> {
+  const url = new URL(c.req.url)
+  setSocketCaller(url, {
+    fingerprint: admissionFingerprint(c.env),
+    address: await addressTag(c.req.raw, c.env),
+    payer: await payerOf(c),
+    peer: toBase64url(c.get('pass').subject),
+  })
+  const headers = {
+    ...own,
+    ...leaseHeader(c.get('lease')),
+    Upgrade: 'websocket',
+    'Sec-WebSocket-Protocol': SUBPROTOCOL,
+  }
+  // A topic's relay answers with a redirect that the Worker follows itself.
+  return new Request(url, { headers, redirect: 'manual' })
+}
