@@ -1,7 +1,11 @@
 // One shard of the PeerJS server. It holds the sockets of its ids, and forwards signals to the shards of other ids.
+//
+// A signal for an absent peer waits in that peer's shard. Timers would let one socket keep all shards awake, and that time is billed.
+// So the sender's shard stops answering heartbeats automatically while one of its offers waits, and uses them as its clock.
 
 import { SIGNALING_LIMITS } from '../../protocol/core/compat/limits.ts'
 import {
+  PEERJS_HELD_MS,
   PEERJS_WAIT_MS,
   PEERJS_WAITING_LENGTH_MAX,
   PEERJS_WAITING_MAX,
@@ -30,8 +34,11 @@ import {
 } from '../core/sockets.ts'
 import { Reservations } from './reservations.ts'
 
+type Delivery = 'sent' | 'waiting' | 'dropped'
+
 interface Shard {
-  deliver(signal: PeerjsSignal): Promise<void> | undefined
+  deliver(signal: PeerjsSignal): Promise<Delivery> | Delivery
+  withdraw(src: string, dst: string): Promise<boolean> | boolean
 }
 
 interface Bindings extends SocketSettings {
@@ -54,15 +61,15 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #socketOf = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketOf.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
-  /** Signals for absent peers. Their timers keep the object awake. */
-  readonly #waiting = new Set<PeerjsSignal>()
+  /** Signals for absent peers of this shard, oldest first, with the time until which each is kept. */
+  readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
-  #timers = 0
+  /** The replies to our clients' offers that wait in some shard, oldest first, with the time at which each is due. */
+  readonly #expiries = new Map<PeerjsSignal, number>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    // The platform answers heartbeats while the object sleeps. The client ignores the answer.
-    ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT))
+    this.#answerHeartbeats()
     for (const socket of this.sockets.all.keys())
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
@@ -78,25 +85,36 @@ export class PeerjsShard extends SocketObject<Bindings> {
       this.sockets.keep(socket, { id, owner })
       if (isRandomPeerjsId(id)) this.#reservations.keep(id, owner)
       this.sockets.send(socket, PEERJS_OPEN)
-      for (const signal of this.#waiting)
-        if (signal.dst === id && this.sockets.send(socket, signal.text)) this.#waiting.delete(signal)
+      this.#takeWaiting((signal) => signal.dst === id && this.sockets.send(socket, signal.text))
     })
   }
 
   override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
+    this.#expireOffers()
     const fields = this.sockets.readJson(socket, data)
     const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
     return signal && this.#forward(signal)
   }
 
   /** Takes a signal for an id of this shard. */
-  deliver(signal: PeerjsSignal): undefined {
+  deliver(signal: PeerjsSignal): Delivery {
     const socket = this.#socketOf.get(signal.dst)
-    if (socket !== undefined && this.sockets.send(socket, signal.text)) return
-    if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return
-    if (this.#timers < PEERJS_WAITING_MAX && this.#waitingLength < PEERJS_WAITING_LENGTH_MAX)
-      this.#hold(signal)
-    else this.#expire(signal)
+    if (socket !== undefined && this.sockets.send(socket, signal.text)) return 'sent'
+    if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return 'dropped'
+    this.#takeWaiting(() => false)
+    if (this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX)
+      return 'dropped'
+    this.#waiting.set(signal, Date.now() + PEERJS_HELD_MS)
+    this.#waitingLength += signal.text.length
+    return 'waiting'
+  }
+
+  /** Forgets the waiting signals from one peer to another. Returns false if there were none, because the peer has come. */
+  withdraw(src: string, dst: string): boolean {
+    const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
+    const wasWaiting = [...this.#waiting.keys()].some(isOfPair)
+    this.#takeWaiting(isOfPair)
+    return wasWaiting
   }
 
   probe(): { readonly waiting: number } {
@@ -122,26 +140,51 @@ export class PeerjsShard extends SocketObject<Bindings> {
     else this.#reservations.release(id)
   }
 
-  #hold(signal: PeerjsSignal): void {
-    this.#waiting.add(signal)
-    this.#waitingLength += signal.text.length
-    this.#timers++
-    setTimeout(() => {
+  /** Forgets the waiting signals that are too old, and the others for which `take` returns true. */
+  #takeWaiting(take: (signal: PeerjsSignal) => boolean): void {
+    const nowMs = Date.now()
+    for (const [signal, untilMs] of this.#waiting) {
+      if (nowMs < untilMs && !take(signal)) continue
+      this.#waiting.delete(signal)
       this.#waitingLength -= signal.text.length
-      this.#timers--
-      if (this.#waiting.delete(signal)) this.#expire(signal)
-    }, PEERJS_WAIT_MS)
-  }
-
-  #expire(signal: PeerjsSignal): void {
-    if (signal.type === 'OFFER') void this.#forward(peerjsExpiryOf(signal))
+    }
   }
 
   async #forward(signal: PeerjsSignal): Promise<void> {
+    const delivery = await this.#ask(signal.dst, (shard) => shard.deliver(signal), 'dropped')
+    if (signal.type !== 'OFFER' || delivery === 'sent') return
+    const expiry = peerjsExpiryOf(signal)
+    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) return void this.deliver(expiry)
+    this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
+    this.#answerHeartbeats()
+  }
+
+  #expireOffers(): void {
+    for (const [expiry, dueAtMs] of this.#expiries) {
+      if (Date.now() < dueAtMs) return
+      this.#expiries.delete(expiry)
+      this.#answerHeartbeats()
+      const withdrawn = this.#ask(expiry.src, (shard) => shard.withdraw(expiry.dst, expiry.src), true)
+      void withdrawn.then((wasWaiting) => wasWaiting && this.deliver(expiry))
+    }
+  }
+
+  /** The platform answers heartbeats without waking the object, unless an offer waits. The client ignores the answer. */
+  #answerHeartbeats(): void {
+    const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
+    this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)
+  }
+
+  /** Calls the shard of an id. If that fails, its peer counts as unavailable. */
+  async #ask<Result>(
+    id: string,
+    call: (shard: Shard) => Promise<Result> | Result,
+    ifFailed: Result,
+  ): Promise<Result> {
     try {
-      await this.#shards.call(peerjsShardOf(signal.dst), (shard) => shard.deliver(signal))
+      return await this.#shards.call(peerjsShardOf(id), call)
     } catch {
-      if (signal.type === 'OFFER') this.deliver(peerjsExpiryOf(signal))
+      return ifFailed
     }
   }
 }

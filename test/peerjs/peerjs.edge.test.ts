@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { createToken } from '../../client/token.ts'
 import type { PeerjsShard } from '../../durable-objects/peerjs/index.ts'
 import { FLOOD, SIGNALING_LIMITS } from '../../protocol/core/compat/limits.ts'
-import { PEERJS_RESERVED_MS } from '../../protocol/peerjs/limits.ts'
+import { PEERJS_RESERVED_MS, PEERJS_WAIT_MS } from '../../protocol/peerjs/limits.ts'
 import { peerjsShardOf } from '../../protocol/peerjs/signals.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { later, testCompatRules } from '../support/edge/compat-rules.ts'
@@ -46,13 +46,22 @@ it('peerjs: a silent peer loses its id', async () => {
   expect(await silent.closeReason).toBe('vanished')
 })
 
-it('peerjs: an offer waits for a late peer, and expires for an absent peer', { tags: ['slow'] }, async () => {
+it('peerjs: an offer waits for a late peer, and expires for an absent peer', async () => {
   const caller = await peer('caller')
   caller.send(offer('late'))
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
   expect(await (await peer('late')).next()).toEqual({ ...offer('late'), src: 'caller' })
   caller.send(offer('absent'))
-  expect(await caller.next()).toEqual({ type: 'EXPIRE', src: 'absent', dst: 'caller' })
+  // The echo shows that the caller's shard has handled the offer.
+  await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
+  caller.send(offer('caller'))
+  await caller.next()
+  await later(PEERJS_WAIT_MS + 1_000, async () => {
+    caller.send({ type: 'HEARTBEAT' })
+    expect(await caller.next()).toEqual({ type: 'EXPIRE', src: 'absent', dst: 'caller' })
+  })
+  caller.send({ type: 'HEARTBEAT' })
+  expect(await caller.next()).toEqual({ type: 'HEARTBEAT' })
 })
 
 it('peerjs: hostile frames reach no peer, and a flood closes only its own socket', async () => {

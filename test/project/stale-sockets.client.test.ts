@@ -1,0 +1,245 @@
+// Hibernated sockets survive a deployment. If it closes the edge or rotates a secret, sockets of every kind must stop working at once,
+// and honest clients must come back without losing anything. This runs in the production-like mode, whose deployments keep sockets.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, afterEach, expect, it, vi } from 'vitest'
+import { startEdge, type TestEdge } from '../../cli/test-edge.ts'
+import { openAgreement } from '../../client/agreement/index.ts'
+import { openDocument } from '../../client/documents/index.ts'
+import type { PeerId } from '../../client/index.ts'
+import { createToken } from '../../client/token.ts'
+import { openTopic } from '../../client/topics/index.ts'
+import { COPY_FRESH_MS } from '../../protocol/blacklist/limits.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
+import { AWARENESS_QUERY } from '../../protocol/y-websocket/frames.ts'
+import { body, saved, text } from '../documents/helpers.ts'
+import { wire as parties } from '../parties/library.ts'
+import { wire as peerjs } from '../peerjs/library.ts'
+import { openClient } from '../support/clients.ts'
+import { ADMIN_TOKEN, buildFromSource } from '../support/cloud-edge.ts'
+import { sourceConfig } from '../support/local-edge.ts'
+import { TEST_SECRET } from '../support/passes.ts'
+import type { NodeOptions } from '../support/relay-client.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { wire as tracker } from '../tracker/library.ts'
+import { wire as yWebrtc } from '../y-webrtc/library.ts'
+
+const NEW_SECRET = 'c-secret-of-no-deployment-used-in-tests-only'
+const directory = mkdtempSync(join(tmpdir(), 'waypost-stale-'))
+afterAll(() => rmSync(directory, { recursive: true, force: true }))
+afterEach(() => vi.unstubAllGlobals())
+
+async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdge> {
+  const config = sourceConfig()
+  const bindings = [...config.durable_objects.bindings, { name: 'Chat', class_name: 'Chat' }]
+  const build = await buildFromSource('test/project/stale-sockets.edge.ts', {
+    ...config,
+    durable_objects: { bindings },
+  })
+  const settings = {
+    PASS_SECRET: TEST_SECRET,
+    STAMP_BITS: 4,
+    ADMIN_TOKEN,
+    FEATURES: '*',
+    AGREEMENT_ROOMS: '*',
+    ...vars,
+  }
+  return startEdge({ cloud: true, build, vars: settings })
+}
+
+/** Records every WebSocket of this process, with the messages other than pongs and refusals that it receives. */
+function recordSockets() {
+  const all: RecordedSocket[] = []
+  class RecordedSocket extends WebSocket {
+    received = 0
+    closeReason: string | undefined
+
+    constructor(url: string | URL, protocols?: string[]) {
+      super(url, protocols)
+      this.binaryType = 'arraybuffer'
+      all.push(this)
+      this.addEventListener('message', ({ data }) => {
+        if (typeof data === 'string' ? data !== 'pong' : new Uint8Array(data)[0] !== FRAME.refusal)
+          this.received++
+      })
+      this.addEventListener('close', ({ reason }) => {
+        this.closeReason = reason
+      })
+    }
+  }
+  vi.stubGlobal('WebSocket', RecordedSocket)
+  return all
+}
+
+/** Opens a room, a mailbox, a topic, a document and an agreement. */
+async function openEverything(edge: TestEdge, name: string, options: NodeOptions, link?: string) {
+  const waypost = await openClient(edge.url, {
+    identity: `${name}-${crypto.randomUUID().slice(0, 8)}`,
+    directory,
+    ...options,
+  })
+  const room = await waypost.join('team')
+  const [topic, agreement] = [await openTopic(waypost, 'news'), await openAgreement(room)]
+  const document = await openDocument(waypost, link ?? 'notes')
+  const heard: unknown[] = []
+  room.channel('chat').on('message', (message) => heard.push(message))
+  waypost.channel('mail').on('message', (message) => heard.push(message))
+  topic.on('message', (message) => heard.push(message))
+  return { waypost, room, topic, agreement, document, heard }
+}
+
+/** The sender shares no room with the recipients, so the messages go to their mailboxes. */
+async function sendMail(edge: TestEdge, token: () => Promise<string>, recipients: readonly PeerId[]) {
+  const carol = await openClient(edge.url, {
+    identity: `carol-${crypto.randomUUID().slice(0, 8)}`,
+    directory,
+    token,
+  })
+  for (const to of recipients) await carol.channel('mail').send('mail', { to })
+}
+
+/** Opens two sockets to each server for other libraries. Returns a function that makes one of each pair write to the other. */
+async function openCompatSockets(edge: TestEdge, token: string): Promise<() => void> {
+  const open = async (path: string, greeting?: string) => {
+    const url = new URL(edge.url.replace('http', 'ws') + path)
+    url.searchParams.set('token', token)
+    const socket = new WebSocket(url)
+    await expect.poll(() => socket.readyState).toBe(WebSocket.OPEN)
+    if (greeting !== undefined) socket.send(greeting)
+    return socket
+  }
+  const document = await open('/compat/y-websocket/notes')
+  const senders = [() => document.send(new Uint8Array(AWARENESS_QUERY))]
+  for (const wire of [peerjs, tracker, yWebrtc, parties])
+    for (const [from, to] of [
+      ['ada', 'bob'],
+      ['bob', 'ada'],
+    ] as const) {
+      const socket = await open(wire.path(from, 'team'), wire.greeting?.(from, 'team'))
+      senders.push(() => socket.send(wire.message(from, to, 'team', 'hello')))
+    }
+  return () => {
+    for (const send of senders) send()
+  }
+}
+
+/** Deploys while the edge is idle. Returns a function that checks the sockets that were open then. */
+async function deploy(
+  edge: TestEdge,
+  sockets: ReturnType<typeof recordSockets>,
+  vars: Record<string, string>,
+) {
+  // An object that is busy at a deployment keeps its settings until it is idle, so wait for a moment without traffic.
+  const traffic = async () =>
+    (await edge.meters()).socketMessages + sockets.reduce((sum, each) => sum + each.received, 0)
+  let before = -1
+  await expect.poll(async () => before === (before = await traffic()), { interval: 500 }).toBe(true)
+  await edge.deploy({ vars })
+  const old = sockets.filter(({ readyState }) => readyState === WebSocket.OPEN)
+  for (const socket of old) socket.received = 0
+  const kindOf = ({ url }: WebSocket) => new URL(url).pathname.split('/')[2]
+  expect(new Set(old.map(kindOf))).toEqual(
+    new Set(
+      'rooms mailboxes topics documents agreements y-websocket peerjs tracker y-webrtc chat'.split(' '),
+    ),
+  )
+  return async () => {
+    const working = () =>
+      old.filter((each) => each.readyState === WebSocket.OPEN && !each.url.includes('rooms/waypost'))
+    await expect.poll(() => working().map(kindOf)).toEqual([])
+    expect(old.filter(({ received }) => received > 0).map(kindOf)).toEqual([])
+  }
+}
+
+it.each([
+  ['PASS_SECRET is replaced', {}, { PASS_SECRET: NEW_SECRET }],
+  ['TOKEN_SECRET is replaced', { TOKEN_SECRET }, { TOKEN_SECRET: NEW_SECRET }],
+])(
+  'after %s, old sockets receive nothing, and honest clients lose nothing',
+  { tags: ['slow'] },
+  async (_, before, after) => {
+    const sockets = recordSockets()
+    await using edge = await startFullEdge(before)
+    let secret = TOKEN_SECRET
+    const token = () => createToken(secret, {})
+    const ada = await openEverything(edge, 'ada', { token })
+    const bob = await openEverything(edge, 'bob', { token }, ada.document.link)
+    const sendOnCompatSockets = await openCompatSockets(edge, await token())
+    const expectOldSocketsClosed = await deploy(edge, sockets, after)
+    secret = NEW_SECRET
+
+    sendOnCompatSockets()
+    body(ada.document).insert(0, 'edit')
+    await Promise.all([
+      ada.room.channel('chat').send('chat'),
+      ada.topic.send('news'),
+      ada.agreement.propose('colour', 'red'),
+      sendMail(edge, token, [ada.waypost.id, bob.waypost.id]),
+    ])
+    await expect.poll(() => bob.heard.toSorted()).toEqual(['chat', 'mail', 'news'])
+    await expect
+      .poll(() => [ada.heard, text(bob.document), bob.agreement.get('colour')])
+      .toEqual([['mail'], 'edit', 'red'])
+    await expectOldSocketsClosed()
+  },
+)
+
+it('after the edge is closed, a stranger who was inside sends and receives nothing', {
+  tags: ['slow'],
+}, async () => {
+  const sockets = recordSockets()
+  await using edge = await startFullEdge()
+  const ada = await openEverything(edge, 'ada', { token: () => createToken(TOKEN_SECRET, {}) })
+  const eve = await openEverything(edge, 'eve', {}, ada.document.link)
+  const sendOnCompatSockets = await openCompatSockets(edge, 'none')
+  const expectOldSocketsClosed = await deploy(edge, sockets, { TOKEN_SECRET })
+
+  sendOnCompatSockets()
+  body(eve.document).insert(0, 'spam')
+  const attempts = await Promise.allSettled([eve.room.channel('chat').send('spam'), eve.topic.send('spam')])
+  expect(attempts.map(({ status }) => status)).toEqual(['rejected', 'rejected'])
+  body(ada.document).insert(0, 'secret')
+  await Promise.all([
+    ada.topic.send('secret'),
+    ada.agreement.propose('colour', 'secret'),
+    sendMail(edge, () => createToken(TOKEN_SECRET, {}), [ada.waypost.id, eve.waypost.id]),
+    saved(ada.document),
+  ])
+  await expectOldSocketsClosed()
+  expect([eve.heard, text(eve.document), eve.agreement.get('colour')]).toEqual([[], 'spam', undefined])
+  expect([ada.heard.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
+})
+
+it('a ban closes the open sockets of a topic, a document and an agreement', { tags: ['slow'] }, async () => {
+  const sockets = recordSockets()
+  await using edge = await startFullEdge()
+  const eve = await openEverything(edge, 'eve', {})
+  const open = sockets.filter(({ url }) => /topics|documents|agreements/.test(url))
+  await fetch(`${edge.url}/network/blacklist`, {
+    method: 'POST',
+    headers: { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' },
+    body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
+  })
+  await edge.advance(COPY_FRESH_MS + 1_000)
+  body(eve.document).insert(0, 'spam')
+  void Promise.allSettled([eve.topic.send('spam'), eve.agreement.propose('colour', 'spam')])
+  await expect.poll(() => open.map(({ closeReason }) => closeReason)).toEqual(Array(3).fill('blacklisted'))
+})
+
+it('idle sockets, and offers to absent PeerJS peers, keep no object awake', { tags: ['slow'] }, async () => {
+  const sockets = recordSockets()
+  await using edge = await startFullEdge()
+  await openEverything(edge, 'ada', {})
+  await openCompatSockets(edge, 'none')
+  const caller = sockets.find(({ url }) => url.includes('peerjs'))
+  await edge.advance(60_000)
+  await edge.resetMeters()
+  for (let n = 0; n < 32; n++)
+    caller?.send(JSON.stringify({ type: 'OFFER', dst: `absent${n}`, payload: { connectionId: 'c' } }))
+  await expect.poll(async () => (await edge.meters()).socketMessages).toBeGreaterThanOrEqual(32)
+  const { awakeMs } = await edge.meters()
+  await edge.advance(60_000)
+  expect((await edge.meters()).awakeMs - awakeMs).toBeLessThan(4_000)
+})
