@@ -4,11 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { COPY_QUIET_MS, LISTING_UNTIL_MS_MAX } from '../../protocol/blacklist/limits.ts'
+import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
-import { CLOSE_CODE_BASE, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { deployedWith, roomObject } from '../core/rooms.edge.ts'
 import { ask, newPeer as newIdentity, putValue, randomBytes } from '../dht/http.edge.ts'
 import { newOwner } from '../mail/participants.ts'
@@ -112,10 +113,13 @@ describe('a peer that an administrator lists', () => {
       await lists(peer, network)
       const headers = {
         Upgrade: 'websocket',
+        'Sec-WebSocket-Protocol': SUBPROTOCOL,
         [JOIN_HEADER]: toBase64url(encode(joinOf(peer))),
         [GRANT_HEADER]: toBase64url(new Uint8Array(10)),
       }
-      const enters = () => roomObject('direct', network).fetch('https://edge.example/', { headers } as never)
+      const url = new URL('https://edge.example/')
+      setSocketCaller(url, { peer: toBase64url(peer) })
+      const enters = () => roomObject('direct', network).fetch(url, { headers } as never)
       expect(await refusedFor(RoomSocket.of((await enters()) as never))).toMatchObject({
         code: 'blacklisted',
       })

@@ -135,7 +135,12 @@ async function deploy(
   const traffic = async () =>
     (await edge.meters()).socketMessages + sockets.reduce((sum, each) => sum + each.received, 0)
   let before = -1
-  await expect.poll(async () => before === (before = await traffic()), { interval: 500 }).toBe(true)
+  const newTraffic = async () => {
+    const last = before
+    before = await traffic()
+    return before - last
+  }
+  await expect.poll(newTraffic, { interval: 500 }).toBe(0)
   await edge.deploy({ vars })
   const old = sockets.filter(({ readyState }) => readyState === WebSocket.OPEN)
   for (const socket of old) socket.received = 0
