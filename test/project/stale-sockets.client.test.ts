@@ -74,7 +74,7 @@ function recordSockets() {
 }
 
 /** Opens a room, a mailbox, a topic, a document and an agreement. */
-async function openEverything(edge: TestEdge, name: string, options: NodeOptions, link?: string) {
+async function openEverything(edge: TestEdge, name: string, options: NodeOptions) {
   const waypost = await openClient(edge.url, {
     identity: `${name}-${crypto.randomUUID().slice(0, 8)}`,
     directory,
@@ -82,7 +82,7 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
   })
   const room = await waypost.join('team')
   const [topic, agreement] = [await openTopic(waypost, 'news'), await openAgreement(room)]
-  const document = await openDocument(waypost, link ?? 'notes')
+  const document = await openDocument(waypost, 'notes', { password: 'correct horse' })
   const heard: unknown[] = []
   room.channel('chat').on('message', (message) => heard.push(message))
   waypost.channel('mail').on('message', (message) => heard.push(message))
@@ -170,7 +170,7 @@ it.each([
     let secret = TOKEN_SECRET
     const token = () => createToken(secret, {})
     const ada = await openEverything(edge, 'ada', { token })
-    const bob = await openEverything(edge, 'bob', { token }, ada.document.link)
+    const bob = await openEverything(edge, 'bob', { token })
     const sendOnCompatSockets = await openCompatSockets(edge, await token())
     const expectOldSocketsClosed = await deploy(edge, sockets, after)
     secret = NEW_SECRET
@@ -197,7 +197,7 @@ it('after the edge is closed, a stranger who was inside sends and receives nothi
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   const ada = await openEverything(edge, 'ada', { token: () => createToken(TOKEN_SECRET, {}) })
-  const eve = await openEverything(edge, 'eve', {}, ada.document.link)
+  const eve = await openEverything(edge, 'eve', {})
   const sendOnCompatSockets = await openCompatSockets(edge, 'none')
   const expectOldSocketsClosed = await deploy(edge, sockets, { TOKEN_SECRET })
 
@@ -228,8 +228,8 @@ it('a ban closes the open sockets of a topic, a document and an agreement', { ta
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
   await edge.advance(COPY_FRESH_MS + 1_000)
-  body(eve.document).insert(0, 'spam')
-  void Promise.allSettled([eve.topic.send('spam'), eve.agreement.propose('colour', 'spam')])
+  // An object checks the list when it has a newcomer, or enough messages.
+  await openEverything(edge, 'ada', {})
   await expect.poll(() => open.map(({ closeReason }) => closeReason)).toEqual(Array(3).fill('blacklisted'))
 })
 
