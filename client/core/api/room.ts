@@ -109,7 +109,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #makeApi(): Room<Presence> {
     const view = this
-    const close = () => this.#close()
+    const close = () => this.close()
     return {
       name: this.room,
       get state() {
@@ -193,8 +193,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (state === this.#state || this.#state === 'closed') return
     this.#state = state
     if (state === 'closed') this.#stop(error ?? this.#closedError())
-    else this.delivery.setOnline(state === 'joined')
-    if (isFirst) return this.#dispatch({ kind: 'entered' })
+    else {
+      this.delivery.setOnline(state === 'joined')
+      this.#dispatch({ kind: state === 'joined' ? 'entered' : 'interrupted' })
+    }
+    if (isFirst) return
     if (state === 'reconnecting') for (const tab of this.everyone) this.reachChanged(tab)
     if (state === this.#state) this.#listeners.emit('state', state, error)
   }
@@ -364,6 +367,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (this.#state === 'closed') return arrival.refuse('not-in-room')
     if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
     const state = this.#machine.stateOf(member)
+    // If the edge has not told us about the sender, our socket may be dead.
+    if (state === undefined) this.#active.connection.give({ kind: 'suspected' })
     if (state === undefined || (state === 'arriving' && arrival.followsJoin))
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
     else if (this.#members.get(member)?.tab.id === id) arrival.proceed()
@@ -466,11 +471,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   // ---- closing -------------------------------------------------------------------------------------------------------
 
-  async #close(): Promise<void> {
+  /** The socket stays open until our last messages have arrived and `sending` has settled, for at most a second. */
+  async close(sending?: Promise<void>): Promise<void> {
     if (this.#state === 'closed') return
     this.#sayGoodbye()
     // The name must be free before a `state` listener joins the room again.
-    const leaving = this.#active.leave(this.delivery.flush())
+    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed')
     await leaving
   }

@@ -34,6 +34,11 @@ const RETRY_MAX_MS = 60_000
 /** Near the size limit of small rooms, members can disagree on how presence travels. Up to this size we also ask over the link, but late. */
 const ASKING_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const ASKING_LATE_MS = 12_000
+/**
+ * While we are cut off from the room, a stranger may well be a member, so its messages wait this long. That is below the default timeout
+ * of its calls, so that they fail with the real cause. It cannot be much longer, because the link delays later acknowledgements meanwhile.
+ */
+export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 /** The total size of held messages. Above this, further ones are refused. */
 const HELD_BYTES_MAX = 32 * MIB
 /** Each held message counts this much more than its size, for the memory of its record. */
@@ -51,8 +56,10 @@ export type MembershipInput<Held> =
   | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
   /** The member's user or rights have changed. */
   | { readonly kind: 'accessChanged'; readonly member: string }
-  /** We are in the room, and know who was there before us. */
+  /** We are in the room, for the first time or again, and know who is there. */
   | { readonly kind: 'entered' }
+  /** Our socket is lost, so we do not learn about newcomers. */
+  | { readonly kind: 'interrupted' }
   | ReceivedPresence
   /** Our presence did not reach the member. `isAbsent`: it answered that it is not in this room with us. */
   | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
@@ -115,8 +122,8 @@ interface Member {
 interface HeldMessages<Held> {
   readonly messages: Held[]
   bytes: number
-  /** When we stop waiting for the roster to show the sender. */
-  readonly untilMs: number
+  /** When we began to wait for the roster to show the sender. Infinity if it has shown it. */
+  readonly sinceMs: number
 }
 
 export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, MembershipEffect<Held>> {
@@ -132,6 +139,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   #heldBytes = 0
   readonly #pacer = new PresencePacer()
   #hasEntered = false
+  /** When our socket last entered the room. Infinity while we have none. */
+  #enteredAtMs = NEVER
   #isPublished = false
   #effects: MembershipEffect<Held>[] = []
 
@@ -142,7 +151,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   get wakeAtMs(): number | undefined {
     let next = this.#hasEntered ? this.#pacer.dueAtMs(this.#audience) : NEVER
     for (const atMs of this.#deadlines.values()) next = Math.min(next, atMs)
-    for (const { untilMs } of this.#held.values()) next = Math.min(next, untilMs)
+    for (const held of this.#held.values()) next = Math.min(next, this.#endOf(held))
     return next === NEVER ? undefined : next
   }
 
@@ -160,6 +169,10 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
         return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES, nowMs)
       case 'entered':
         this.#hasEntered = true
+        this.#enteredAtMs = nowMs
+        return
+      case 'interrupted':
+        this.#enteredAtMs = NEVER
         return
       case 'ownPresenceChanged':
         return this.#pacer.changed()
@@ -276,7 +289,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
         this.#owed.add(member)
       }
     }
-    for (const [id, { untilMs }] of this.#held) if (untilMs <= nowMs) this.#endHold(id, 'not-in-room')
+    for (const [id, held] of this.#held) if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
   }
 
   // ---- held messages -------------------------------------------------------------------------------------------------
@@ -287,12 +300,18 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       return void this.#effects.push({ kind: 'release', message })
     if (this.#heldBytes + bytes > HELD_BYTES_MAX)
       return void this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
-    const untilMs = state === undefined ? nowMs + STRANGER_WAITS_MS : NEVER
-    const held = this.#held.get(id) ?? { messages: [], bytes: 0, untilMs }
+    const sinceMs = state === undefined ? nowMs : NEVER
+    const held = this.#held.get(id) ?? { messages: [], bytes: 0, sinceMs }
     this.#held.set(id, held)
     held.messages.push(message)
     held.bytes += bytes
     this.#heldBytes += bytes
+  }
+
+  /** Returns when we refuse the messages, unless the roster shows their sender first. */
+  #endOf({ sinceMs }: HeldMessages<Held>): number {
+    const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
+    return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
   }
 
   /** Releases the sender's messages, or refuses them for this reason. */

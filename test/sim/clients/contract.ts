@@ -4,6 +4,7 @@
 // such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
 
 import type { Peer } from '../../../client/core/api/types.ts'
+import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/membership/machine.ts'
 import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/limits.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
@@ -224,10 +225,11 @@ export class Contract implements Observer {
       (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
     if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
-    // A receiver that has lost this room's socket without noticing does not know a newcomer yet, and says so through another room.
+    // A receiver that stays cut off from this room cannot learn of a newcomer, and in the end says so through another room.
     const isUnknownThere =
-      error?.cause === 'not-in-room' && this.#acquaintance(receiver, from.client).joinedAtMs > settledAtMs
-    if (isUnknownThere && this.#faults.troubled(pages, 0, settledAtMs)) return true
+      (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
+      settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
+    if (isUnknownThere && this.#faults.troubled(pages, startedAtMs, settledAtMs)) return true
     if (error?.code !== 'timeout') return false
     const patienceMs = PROGRESS_MS + workMs
     return timeoutMs < patienceMs || this.#faults.troubled(pages, settledAtMs - patienceMs, settledAtMs)
