@@ -14,6 +14,8 @@ interface Lookup {
   readonly addresses: Promise<Addresses>
   /** The last known answer, if the edge gave none this time. */
   readonly hasSeveral: Promise<boolean>
+  /** The newest answer that has arrived, to this lookup or an earlier one. */
+  knownAnswer: boolean | undefined
 }
 
 export class DeviceDirectory {
@@ -33,6 +35,11 @@ export class DeviceDirectory {
     return (this.#since(peer, 0) ?? this.#lookUp(peer)).hasSeveral
   }
 
+  /** Returns the newest answer of `hasSeveral` without waiting, and refreshes it if it is old. Undefined until the first answer. */
+  isKnownToHaveSeveral(peer: PeerId): boolean | undefined {
+    return (this.#since(peer, 0) ?? this.#lookUp(peer)).knownAnswer
+  }
+
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
     if (known === undefined || known.askedAtMs > wallClockMs()) return undefined // The clock may be set back.
@@ -40,10 +47,13 @@ export class DeviceDirectory {
   }
 
   #lookUp(peer: PeerId): Lookup {
-    const before = this.#lookups.get(peer)?.hasSeveral ?? false
+    const { hasSeveral: before = false, knownAnswer } = this.#lookups.get(peer) ?? {}
     const addresses = this.#fetch(peer)
-    const hasSeveral = addresses.then((all) => (all === undefined ? before : all.length > 1))
-    const lookup = { askedAtMs: wallClockMs(), addresses, hasSeveral }
+    const hasSeveral = addresses.then(async (all) => {
+      lookup.knownAnswer = all === undefined ? await before : all.length > 1
+      return lookup.knownAnswer
+    })
+    const lookup: Lookup = { askedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }
     if (this.#lookups.size >= MAIL_PEERS_MAX) this.#lookups.clear()
     this.#lookups.set(peer, lookup)
     return lookup

@@ -40,6 +40,13 @@ export interface MailServers {
   readonly areAll: boolean
 }
 
+export function serversOf(
+  { working, named }: FeatureHost['edges'],
+  apiOf: (edge: EdgeAccess) => MailboxApi,
+): MailServers {
+  return { apis: working.map(apiOf), areAll: named.every((edge) => working.includes(edge)) }
+}
+
 interface Mailbox {
   readonly edge: EdgeAccess
   readonly api: MailboxApi
@@ -80,9 +87,7 @@ export class Mailboxes {
   }
 
   get servers(): MailServers {
-    const { working, named } = this.#host.edges
-    const apis = working.map((edge) => this.#at(edge).api)
-    return { apis, areAll: named.every((edge) => working.includes(edge)) }
+    return serversOf(this.#host.edges, (edge) => this.#at(edge).api)
   }
 
   makeAccessKey(): Promise<void> {

@@ -6,6 +6,8 @@
 //
 // Each path keeps the order by itself, but a link is faster than a mailbox. So while the peer has not read a message that only the mailbox
 // carries, later messages of that priority stay off the link. They take it when the `read` receipt arrives, or else follow by mail.
+// That includes mail from before a reload, which the storage lists. A peer with several devices gets everything by mail, because a link reaches
+// only one of them, and the others would have no order between what links brought and what came later as copies.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/errors.ts'
 import { lateError } from '../../protocol/core/late-errors.ts'
@@ -15,16 +17,22 @@ import {
   MAIL_MESSAGE_BYTES_MAX,
   MAIL_OUTBOX_BYTES_MAX,
   MAIL_OUTBOX_MESSAGES_MAX,
+  MAIL_PEERS_MAX,
 } from '../../protocol/mail/device-limits.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { MessageLink, OutgoingMessage } from '../core/features/away-handler.ts'
+import type { Storage } from '../core/identity/storage.ts'
 import { type Alarm, nowMs, setAlarm, wallClockMs } from '../core/machine-runner.ts'
 import type { PeerId } from '../core/types.ts'
+import type { DeviceDirectory } from './device-directory.ts'
 import type { Outbox } from './outbox.ts'
-import { COPY_SUFFIX, partsOf } from './outbox-message.ts'
+import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'
 import type { MailedMessage, MailTabs } from './tabs.ts'
+
+/** The first message to a peer waits this long for the list of its devices. After that, it takes the link. */
+const DEVICES_WAIT_MS = 2_000
 
 /** This tab's messages of one priority to one peer. */
 interface Line {
@@ -33,7 +41,7 @@ interface Line {
   /** Messages whose copy the outbox holds back, in order. */
   readonly held: Set<string>
   /** Messages that were released to the mailbox and are not known to be read, in order. */
-  readonly unread: Set<string>
+  unread: Set<string>
   /** Messages that a link is trying to deliver. */
   readonly onLink: Set<string>
   /** The peer's tab to which that link leads. */
@@ -41,6 +49,8 @@ interface Line {
   /** Messages that wait for their turn on the link, in order. */
   readonly waiting: Map<string, MessageLink>
   stall: Alarm | undefined
+  /** Messages stay off the link until we know the peer's devices, and which earlier mail is unread. */
+  state: 'new' | 'preparing' | 'ready'
 }
 
 interface Sending {
@@ -64,7 +74,10 @@ const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = 
 
 export class MessageSender {
   readonly #tabs: MailTabs
-  readonly #deliveredByLink: (message: MailedMessage) => void
+  readonly #storage: Storage
+  readonly #devices: DeviceDirectory
+  /** The keys of lines that have no unread mail from other runs. */
+  readonly #prepared = new Set<string>()
   readonly #sending = new Map<string, Sending>()
   readonly #lines = new Map<string, Line>()
   #outbox: Outbox | undefined
@@ -72,8 +85,9 @@ export class MessageSender {
   #problem: unknown
   #isClosed = false
 
-  constructor(tabs: MailTabs, deliveredByLink: (message: MailedMessage) => void) {
-    this.#deliveredByLink = deliveredByLink
+  constructor(tabs: MailTabs, storage: Storage, devices: DeviceDirectory) {
+    this.#storage = storage
+    this.#devices = devices
     this.#tabs = tabs
   }
 
@@ -106,6 +120,7 @@ export class MessageSender {
         if (link === undefined) return this.peerLeft(message.to)
         line.waiting.set(id, link)
         this.#store(id)
+        if (line.state === 'new') void this.#prepare(line, message)
         this.#advance(line)
       })
     } finally {
@@ -133,9 +148,10 @@ export class MessageSender {
     this.#store(id)
   }
 
-  /** Mails a message that a link delivered, if the peer has more devices. Such copies may fill half of the outbox. */
-  async copyToDevices(outbox: Outbox, message: MailedMessage): Promise<void> {
-    if (!(await outbox.devices.hasSeveral(message.to))) return
+  /** Mails a message that a link delivered before we knew that the peer has more devices. Such copies may fill half of the outbox. */
+  copyToDevices(message: MailedMessage): void {
+    const outbox = this.#outbox
+    if (outbox === undefined) return this.#tabs.post({ kind: 'copy', message })
     if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX / 2 || outbox.bytes >= MAIL_OUTBOX_BYTES_MAX / 2) return
     this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
@@ -191,6 +207,9 @@ export class MessageSender {
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
     const isOurs = this.#sending.get(id)?.line !== undefined
     const [code, message] = FAILURES[why]
+    // The message may be from an earlier run, and keep ours off the link.
+    for (const line of [...this.#lines.values()])
+      if (!isOurs && line.to === to && line.unread.delete(id)) this.#advance(line)
     const options = cause === undefined ? {} : { cause }
     this.#mailFailed(
       id,
@@ -231,9 +250,32 @@ export class MessageSender {
       tab: undefined,
       waiting: new Map(),
       stall: undefined,
+      state: this.#prepared.has(key) ? 'ready' : 'new',
     }
     this.#lines.set(key, line)
     return line
+  }
+
+  async #prepare(line: Line, message: MailedMessage): Promise<void> {
+    line.state = 'preparing'
+    const patience = Promise.withResolvers<void>()
+    const alarm = setAlarm(nowMs() + DEVICES_WAIT_MS, patience.resolve)
+    await Promise.race([this.#devices.hasSeveral(line.to), patience.promise])
+    alarm.cancel()
+    // A storage that fails cannot mail anything either, and the status shows that.
+    const stored = await unreadMessages(this.#storage, message).catch(() => [])
+    const earlier = stored.filter(
+      ({ id, expiresAtMs }) => !this.#sending.has(id) && expiresAtMs > wallClockMs(),
+    )
+    line.unread = new Set([...earlier.map(({ id }) => id), ...line.unread])
+    if (this.#prepared.size >= MAIL_PEERS_MAX) this.#prepared.clear()
+    if (earlier.length === 0) this.#prepared.add(line.key)
+    line.state = 'ready'
+    this.#advance(line)
+  }
+
+  #needsMail({ to }: Line): boolean {
+    return this.#problem === undefined && this.#devices.isKnownToHaveSeveral(to) === true
   }
 
   /** Gives waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while any message is held. */
@@ -242,7 +284,8 @@ export class MessageSender {
     const [next] = line.waiting.values()
     // After a reload or a crash, the link to the new tab would overtake whatever is stuck on the link to the old one.
     if (next !== undefined && line.onLink.size > 0 && next.tab() !== line.tab) return this.peerLeft(line.to)
-    if (next !== undefined && [...line.unread].every((id) => line.onLink.has(id)))
+    if (next !== undefined && this.#needsMail(line)) return this.#release(line)
+    if (next !== undefined && line.state === 'ready' && [...line.unread].every((id) => line.onLink.has(id)))
       for (const [id, link] of line.waiting) void this.#sendByLink(line, id, link)
     if (line.held.size > 0) line.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(line))
     else cancelStall(line)
@@ -257,10 +300,12 @@ export class MessageSender {
       line.tab = link.tab()
       const via = await link.send(message.ttlMs ?? MAIL_TTL_MS)
       line.onLink.delete(id)
-      line.unread.delete(id)
+      const isMailed = line.unread.delete(id) && this.#needsMail(line)
       cancelStall(line)
-      if (this.#sending.has(id)) this.#deliveredByLink(message)
-      this.#cancel(id)
+      if (!isMailed && this.#sending.has(id)) {
+        this.#cancel(id)
+        void this.#devices.hasSeveral(line.to).then((isNeeded) => isNeeded && this.copyToDevices(message))
+      }
       this.#take(id)?.resolve({ id, via })
     } catch (problem) {
       const error = asWaypostError(problem)
@@ -327,7 +372,10 @@ export class MessageSender {
   }
 
   #fail(id: string, error: WaypostError): void {
-    this.#sending.get(id)?.line?.unread.delete(id)
+    const unread = this.#sending.get(id)?.line?.unread
+    // A peer without a mailbox has no unread mail.
+    if (error.code === 'peer-unreachable') unread?.clear()
+    else unread?.delete(id)
     this.#take(id)?.reject(error)
   }
 

@@ -12,7 +12,8 @@ import {
   RECEIPTS_OVERHEAD_BYTES,
 } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
-import { type Changes, OUT, type OutRecord, outName, packOut } from './storage.ts'
+import type { Storage } from '../core/identity/storage.ts'
+import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
 /** Fits into an envelope together with receipts and an access key. */
 const PART_BYTES_MAX =
@@ -58,6 +59,19 @@ export function contentsOf(
 export function saveMessage(id: string, { record, parts }: OutboxMessage, changes: Changes): void {
   changes.set(OUT + id, packOut(record))
   for (const [i, part] of parts.entries()) changes.set(outName(id, i), part)
+}
+
+/** Returns the stored or mailed messages of one priority that the peer may not have read, from any tab or run. The oldest is first. */
+export async function unreadMessages(
+  storage: Storage,
+  { to, priority }: Pick<OutRecord, 'to' | 'priority'>,
+): Promise<(OutRecord & { readonly id: string })[]> {
+  const folder = unreadName(to)
+  const messages = (await storage.list(folder)).flatMap(([name, bytes]) => {
+    const record = unpackOut(bytes)
+    return record?.priority === priority ? [{ ...record, id: name.slice(folder.length) }] : []
+  })
+  return messages.sort((one, other) => one.order - other.order)
 }
 
 export function bytesOf({ parts }: OutboxMessage): number {

@@ -18,12 +18,19 @@ import {
 } from '../../protocol/mail/outbox.ts'
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/machine-runner.ts'
 import type { DeviceAddress } from './address.ts'
-import { DeviceDirectory } from './device-directory.ts'
+import type { DeviceDirectory } from './device-directory.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
-import { bytesOf, COPY_SUFFIX, contentsOf, type OutboxMessage, saveMessage } from './outbox-message.ts'
+import {
+  bytesOf,
+  COPY_SUFFIX,
+  contentsOf,
+  type OutboxMessage,
+  saveMessage,
+  unreadMessages,
+} from './outbox-message.ts'
 import type { MailState, PeerState } from './state.ts'
-import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut } from './storage.ts'
+import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
 /** `isMessage` is false for an envelope that has receipts only. */
 export interface OutboxListener {
@@ -53,7 +60,7 @@ type StoredMessages = readonly (readonly [id: string, message: OutboxMessage])[]
 
 export class Outbox {
   readonly #state: MailState
-  readonly devices: DeviceDirectory
+  readonly #devices: DeviceDirectory
   readonly #servers: () => MailServers
   readonly #listener: OutboxListener
   readonly #clock = forwardClock()
@@ -62,12 +69,19 @@ export class Outbox {
   readonly #messages = new Map<string, OutboxMessage>()
   readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
-  #nextOrder = 0
+  /** Starts from the date, so that it also exceeds the numbers of mail that an earlier run has sent. */
+  #nextOrder = Math.floor(wallClockMs())
   #bytes = 0
 
-  constructor(state: MailState, network: string, servers: () => MailServers, listener: OutboxListener) {
+  constructor(
+    state: MailState,
+    network: string,
+    servers: () => MailServers,
+    devices: DeviceDirectory,
+    listener: OutboxListener,
+  ) {
     this.#state = state
-    this.devices = new DeviceDirectory(servers)
+    this.#devices = devices
     this.#access = new MailboxAccess(state, network, servers)
     this.#servers = servers
     this.#listener = listener
@@ -88,7 +102,7 @@ export class Outbox {
       const parts = Array.from({ length: record.parts }, (_, i) => stored.get(outName(id, i)))
       if (parts.every((part) => part !== undefined)) return [[id, { record, parts }] as const]
       this.#listener.failed(id, record.to as PeerId, record.isMessage, 'broken', undefined)
-      void this.#erase(id, () => record.parts)
+      void this.#erase(id, record, () => record.parts)
       return []
     })
   }
@@ -143,6 +157,16 @@ export class Outbox {
     this.#runner.give(input)
   }
 
+  /** The peer has read or refused the message. If this commit fails, the first message of the next run takes the mailbox needlessly. */
+  async wasRead(to: string, id: string): Promise<void> {
+    const { storage } = this.#state
+    const name = unreadName(to, id)
+    await storage
+      .get(name)
+      .then((record) => record && storage.commit(new Map([[name, undefined]])))
+      .catch(() => {})
+  }
+
   close(): void {
     this.#access.close()
     this.#runner.stop()
@@ -184,7 +208,11 @@ export class Outbox {
     const changes: Changes = new Map()
     for (const id of ids) {
       const message = this.#messages.get(id)
-      if (message !== undefined) saveMessage(id, message, changes)
+      if (message === undefined) continue
+      saveMessage(id, message, changes)
+      const { record } = message
+      if (record.isMessage && !id.endsWith(COPY_SUFFIX))
+        changes.set(unreadName(record.to, id), packOut(record))
     }
     await this.#state.storage.commit(changes).catch((problem: unknown) => {
       for (const id of ids) this.#storageFailed(id, problem)
@@ -198,15 +226,21 @@ export class Outbox {
     this.#messages.delete(id)
     this.#problems.delete(id)
     // The parts are counted later, because the message may be in the middle of being encrypted.
-    if (isStored) void this.#erase(id, () => message.parts.length)
+    if (isStored) void this.#erase(id, message.record, () => message.parts.length)
   }
 
   /** If this fails, which the status shows, the next run puts a copy that the mailbox knows. */
-  async #erase(id: string, countParts: () => number): Promise<void> {
+  async #erase(id: string, record: OutRecord, countParts: () => number): Promise<void> {
     await this.#state
       .inTurn(async () => {
         const changes: Changes = new Map([[OUT + id, undefined]])
         for (let i = 0; i < Math.max(1, countParts()); i++) changes.set(outName(id, i), undefined)
+        const isMailed = record.stored === record.parts && !id.endsWith(COPY_SUFFIX)
+        if (!isMailed) changes.set(unreadName(record.to, id), undefined)
+        // The receipt of this message will stand for the earlier ones too.
+        else if (record.isMessage)
+          for (const earlier of await unreadMessages(this.#state.storage, record))
+            if (earlier.order < record.order) changes.set(unreadName(record.to, earlier.id), undefined)
         await this.#state.storage.commit(changes)
       })
       .catch(() => {})
@@ -245,7 +279,9 @@ export class Outbox {
     sentAtMs,
   }: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
     const peer = to as PeerId
-    const addresses = isMessage ? await this.devices.addressesOf(peer, sentAtMs) : this.#state.writersOf(peer)
+    const addresses = isMessage
+      ? await this.#devices.addressesOf(peer, sentAtMs)
+      : this.#state.writersOf(peer)
     if (addresses === undefined) return 'later'
     const recipients: Recipients = new Map()
     let why: 'no-mailbox' | 'later' | WaypostError = 'no-mailbox'

@@ -1,6 +1,7 @@
 // Names and layouts of what mail stores.
 //
 //   out/<message>               a message in the outbox          out/<message>/<i>   its parts, plain or encrypted
+//   unread/<peer>/<message>     the record of a sent message, until its receipt comes or a later message is mailed
 //   in/<number>                 a received message that the application has not handled
 //   part/<peer>/<message>/<i>   a part of an incomplete message
 //   peer/<address>              the session with a device of a peer, and its access key
@@ -23,6 +24,7 @@ import {
 import { readPriority, writePriority } from '../../protocol/mail/priority-byte.ts'
 
 export const OUT = 'out/'
+const UNREAD = 'unread/'
 export const IN = 'in/'
 export const PART = 'part/'
 export const PEER = 'peer/'
@@ -44,6 +46,10 @@ export function numberOf(prefix: string, name: string): number {
 
 export function outName(id: string, part: number): string {
   return `${OUT}${id}/${part}`
+}
+
+export function unreadName(to: string, id = ''): string {
+  return `${UNREAD}${to}/${id}`
 }
 
 export function partName(from: string, id: string, index: number): string {

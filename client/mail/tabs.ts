@@ -4,6 +4,7 @@
 import type { WaypostError } from '../../protocol/core/errors.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { OutgoingMessage, ReceivedMessage } from '../core/features/away-handler.ts'
+import type { PeerId } from '../core/types.ts'
 
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 
@@ -25,11 +26,13 @@ export type TabMessage =
     }
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
   /** The application of this tab has handled a received message. */
-  | { readonly kind: 'handled'; readonly key: string }
+  | { readonly kind: 'handled'; readonly from: PeerId; readonly id: string }
   | { readonly kind: 'receipt'; readonly receipt: MailReceipt }
 
 export interface MailTabs {
   post(message: TabMessage): void
+  /** Resolves when this tab has received everything that other tabs have posted so far. */
+  drain(): Promise<void>
   close(): void
 }
 
@@ -40,18 +43,32 @@ export function connectTabs(
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const channel = new BroadcastChannel(`waypost mail ${name}`)
-  channel.onmessage = async ({ data: [from, message] }: MessageEvent<[string, TabMessage]>) => {
+  // A channel does not hear its own messages. One from a second channel queues up behind those of the other tabs.
+  const echo = new BroadcastChannel(channel.name)
+  const echoId = Math.random()
+  const draining: (() => void)[] = []
+  channel.onmessage = async ({ data: [from, message] }: MessageEvent<[string | number, TabMessage]>) => {
     if (from === (await device) && !isClosed) receive(message)
+    else if (from === echoId) draining.shift()?.()
   }
+  echo.onmessage = () => {} // Node would otherwise keep every message for a later listener.
   // A process in Node does not stay alive for this.
-  ;(channel as { unref?: () => void }).unref?.()
+  for (const each of [channel, echo]) (each as { unref?: () => void }).unref?.()
   let isClosed = false
   return {
     post: (message) => {
       if (!isClosed) void device.then((from) => channel.postMessage([from, message]))
     },
+    drain: () =>
+      new Promise((resolve) => {
+        if (isClosed) return resolve()
+        draining.push(resolve)
+        echo.postMessage([echoId])
+      }),
     close: () => {
       isClosed = true
+      echo.close()
+      for (const resolve of draining.splice(0)) resolve()
       void device.then(() => channel.close())
     },
   }

@@ -120,23 +120,37 @@ function* lostBroadcast(timeline: Timeline) {
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
-      if (!wasTold && before?.event !== 'leave') yield `${timeline.describe(call)} never reached ${member}`
+      // `missed` without a peer stands only for a sender that the member did not know at the time.
+      const wasToldOfVisitor =
+        before === undefined &&
+        timeline
+          .all('missed-visitor')
+          .some(({ client, atMs }) => client === member && atMs >= call.atMs && atMs <= untilMs)
+      if (!wasTold && !wasToldOfVisitor && before?.event !== 'leave')
+        yield `${timeline.describe(call)} never reached ${member}`
     }
 }
 
 // ---- 3. Order
 
-/** The contract promises no order for topics, nor for mail to an identity with several tabs or devices. */
+/** The contract promises no order for topics. Mail also keeps its order from one run of a device to the next. */
 function* reorderedMessage(timeline: Timeline) {
-  const latest = new Map<string, Key>()
+  const isLater = (key: Key, other: Key, isMail: boolean) => {
+    if (senderOf(key) === senderOf(other)) return numberOf(key) > numberOf(other)
+    const [run, otherRun] = [key, other].map((each) => timeline.clients.get(senderOf(each))!)
+    return isMail && run!.device === otherRun!.device && run!.atMs > timeline.endMsOf(otherRun!.client)
+  }
+  const received = new Map<string, Key[]>()
   for (const delivery of timeline.all('received')) {
     const { client, key, kind } = delivery
-    const isOrderedMail = kind === 'mail' && !timeline.sharesIdentity(client)
-    if (!ROOM_MESSAGES.includes(kind) && !isOrderedMail) continue
-    const lane = `${senderOf(key)} ${client} ${kind === 'mail'}`
-    const previous = latest.get(lane)
-    if (previous === undefined || numberOf(previous) <= numberOf(key)) latest.set(lane, key)
-    else yield `${client} received ${kind} ${key} after ${previous}, at ${timeline.time(delivery)}`
+    if (!ROOM_MESSAGES.includes(kind) && kind !== 'mail') continue
+    const lane = `${client} ${kind === 'mail'}`
+    const earlier = received.get(lane) ?? []
+    const previous = earlier.findLast((other) => isLater(other, key, kind === 'mail'))
+    if (previous !== undefined)
+      yield `${client} received ${kind} ${key} after ${previous}, at ${timeline.time(delivery)}`
+    else earlier.push(key)
+    received.set(lane, earlier)
   }
 }
 

@@ -59,18 +59,6 @@ export class Timeline {
     return this.endOf(client)?.atMs ?? Infinity
   }
 
-  /** True if another client used the same identity while this one ran. */
-  sharesIdentity(name: ClientName): boolean {
-    const own = this.clients.get(name)!
-    return this.all('started').some(
-      ({ client, identity, atMs }) =>
-        client !== name &&
-        identity === own.identity &&
-        atMs < this.endMsOf(name) &&
-        this.endMsOf(client) > own.atMs,
-    )
-  }
-
   /** The faults that affected this client at some time in this interval. */
   faultsOf(client: ClientName, fromMs: number, toMs: number): readonly Fault[] {
     return this.faults.filter(

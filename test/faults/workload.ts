@@ -306,8 +306,11 @@ export class Workload {
     const sighting = ({ connectionId, presence: { name, version } }: Peer<Presence>) =>
       ({ type: 'peer', connectionId, name, version }) as const
     for (const peer of room.peers) this.#record({ ...sighting(peer), event: 'present' })
-    for (const event of ['join', 'update', 'leave', 'missed'] as const)
+    for (const event of ['join', 'update', 'leave'] as const)
       room.on(event, (peer) => this.#record({ ...sighting(peer), event }))
+    room.on('missed', (peer) =>
+      this.#record(peer ? { ...sighting(peer), event: 'missed' } : { type: 'missed-visitor' }),
+    )
     room.on('state', this.#recordState('room'))
     // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across all three.
     const chat = room.channel<Message, Key>('chat')

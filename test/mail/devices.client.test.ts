@@ -91,13 +91,24 @@ it('devices: the full mailbox of a dead device does not stop mail for another', 
   await expect.poll(desk.messages).toEqual(['hello'])
 })
 
-it('devices: a message that a link delivers to one device reaches each device once', async () => {
+it('devices: a message to a peer that is connected on one device reaches each device once, by mail', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
-  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('relay')
+  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('mailbox')
   await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
   await (await open('carol')).mail.send('the last', { to: phone.id })
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
+})
+
+it('devices: each device gets messages in order while the link moves from one to another', async () => {
+  const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
+  await link(alice, phone)
+  const room = await link(alice, desk)
+  const first = ['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id }))
+  await first[0]
+  await room.close()
+  await Promise.all([...first, alice.mail.send('d', { to: phone.id })])
+  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
 })
 
 it('devices: a fifth device evicts the first, which gets mail again after it reconnects', {

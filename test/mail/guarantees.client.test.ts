@@ -30,8 +30,8 @@ describe('mail and links', () => {
   }, 90_000)
   afterAll(() => realEdge?.stop())
 
-  async function open(): Promise<MailPeer> {
-    const peer = await openMailPeer(realEdge.url, anIdentity())
+  async function open(identity = anIdentity()): Promise<MailPeer> {
+    const peer = await openMailPeer(realEdge.url, identity)
     await hasMailbox(peer)
     return peer
   }
@@ -54,23 +54,35 @@ describe('mail and links', () => {
     return resolve
   }
 
-  it('a message over a link does not overtake mail that the peer has not read yet', async () => {
-    const [alice, bob] = [await open(), await open()]
-    // Bob's mailbox is slow: its envelopes reach him only when the test says so.
-    const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
-    const { read } = EnvelopeReader.prototype
-    vi.spyOn(EnvelopeReader.prototype, 'read').mockImplementation(function (this: EnvelopeReader, envelopes) {
-      void arrived.then(() => read.call(this, envelopes))
-    })
-    expect((await alice.mail.send('first', { to: bob.id })).via).toBe('mailbox')
-    await meet(alice, bob)
-    const second = alice.mail.send('second', { to: bob.id })
-    // Another priority is not held back. Its round trip gives the second message time to overtake.
-    await alice.mail.send('low', { to: bob.id, priority: 'low' })
-    arrive()
-    await second
-    await expect.poll(bob.messages).toEqual(['low', 'first', 'second'])
-  })
+  it.for(['in the same run', 'before a reload'])(
+    'a message over a link does not overtake unread mail that was sent %s',
+    async (when) => {
+      const identity = anIdentity()
+      const bob = await open()
+      let alice = await open(identity)
+      // Bob's mailbox is slow: its envelopes reach him only when the test says so.
+      const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
+      const { read } = EnvelopeReader.prototype
+      vi.spyOn(EnvelopeReader.prototype, 'read').mockImplementation(function (
+        this: EnvelopeReader,
+        envelopes,
+      ) {
+        void arrived.then(() => read.call(this, envelopes))
+      })
+      expect((await alice.mail.send('first', { to: bob.id })).via).toBe('mailbox')
+      if (when === 'before a reload') {
+        await alice.waypost.close()
+        alice = await open(identity)
+      }
+      await meet(alice, bob)
+      const second = alice.mail.send('second', { to: bob.id })
+      // Another priority is not held back. Its round trip gives the second message time to overtake.
+      await alice.mail.send('low', { to: bob.id, priority: 'low' })
+      arrive()
+      await second
+      await expect.poll(bob.messages).toEqual(['low', 'first', 'second'])
+    },
+  )
 
   it("a message to a peer's new tab does not overtake one that waits on the link to its crashed tab", async () => {
     const [alice, identity] = [await open(), anIdentity()]
@@ -108,6 +120,31 @@ describe('mail and links', () => {
     resume()
     await alice.mail.send('next', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['stalled', 'next'])
+  })
+
+  it('a new tab does not get the mailed copy of a message that a follower tab has handled', async () => {
+    const [alice, identity] = [await open(), anIdentity()]
+    const leader = await open(identity)
+    const follower = await openMailPeer(realEdge.url, identity)
+    await meet(alice, follower)
+    // The link delivers the message, but loses its acknowledgement. The mailed copy is slow.
+    const { promise: isLost, resolve: lose } = Promise.withResolvers<void>()
+    const { send } = PeerLink.prototype
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+      const via = await send.call(this, lane, ...rest)
+      if (lane !== 'control') return via
+      await isLost
+      throw new WaypostError('peer-unreachable', 'the peer left')
+    })
+    const sending = alice.mail.send('once', { to: leader.id })
+    await expect.poll(leader.messages).toEqual(['once'])
+    const newTab = await openMailPeer(realEdge.url, identity)
+    await expect.poll(() => newTab.status()?.state).toBe('waiting')
+    lose()
+    await sending
+    await alice.mail.send('next', { to: leader.id })
+    await expect.poll(newTab.messages).toContain('next')
+    expect(newTab.messages()).toEqual(['next'])
   })
 
   it('mail survives a restart although a link brought a copy that no listener had handled', async () => {

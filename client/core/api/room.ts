@@ -92,6 +92,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Undefined until the room has been large. */
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (tab: Tab) => boolean = () => false
+  #hasMissedVisitor = false
   #state: RoomState | 'joining' = 'joining'
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
@@ -133,7 +134,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         const sharing = this.#client.loadFeatures().then((all) => all?.media?.share(this, stream, to))
         return () => void sharing.then((end) => end?.())
       },
-      on: (event, listener) => this.#listeners.add(event, listener),
+      on: (event, listener) => {
+        queueMicrotask(() => this.#hasMissedVisitor && this.#missed())
+        return this.#listeners.add(event, listener)
+      },
       close,
       [Symbol.asyncDispose]: close,
     }
@@ -245,7 +249,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
   }
 
-  #missed(connectionId: string): void {
+  #missed(connectionId?: string): void {
+    if (connectionId === undefined) {
+      // This can happen before `join()` resolves, so the event waits for its first listener.
+      this.#hasMissedVisitor = !this.#listeners.has('missed')
+      return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
+    }
     const member = this.#members.get(connectionId)
     if (member !== undefined && !lacks(member.tab, DENIED.send)) this.#listeners.emit('missed', member.peer)
   }

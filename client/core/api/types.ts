@@ -169,12 +169,13 @@ export interface RoomEvents<Presence extends object> {
   /** A peer's `presence`, `state` or user changed. */
   update(peer: Peer<Presence>): void
   /**
-   * Messages that the peer sent to everyone are lost to us, or may be: we were cut off for too long, or fell too far behind.
+   * Messages that the peer sent to everyone are lost to us, or may be: we were cut off for too long, or fell too far behind. `peer` is
+   * undefined if the edge cannot rule out that a sender came and went while we were cut off, for example after it has restarted.
    *
    * @example
-   * room.on('missed', async (peer) => showHistory(await history.request('all', { to: peer })))
+   * room.on('missed', async (peer = room.peers[0]) => peer && showHistory(await history.request('all', { to: peer })))
    */
-  missed(peer: Peer<Presence>): void
+  missed(peer: Peer<Presence> | undefined): void
   /** A peer sends sound or pictures. `ended` resolves when nothing more comes. */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
   /** `error` says why a room closed that we did not leave. */

@@ -162,6 +162,7 @@ export class RoomConnection {
       case 'accepted':
       case 'skipped':
       case 'throttled':
+      case 'missedVisitor':
         return this.listener.broadcastReported?.(effect)
       case 'heard':
         return this.listener.heard(effect.as, effect.from, effect.payload)

@@ -47,7 +47,8 @@ interface DeliveryListener {
   receive(message: ReceivedMessage): void
   /** The message is the next of its sender. */
   deliver(message: ReceivedMessage): void
-  missed(member: string): void
+  /** `member` is undefined if we never saw the sender. */
+  missed(member?: string): void
 }
 
 type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
@@ -157,7 +158,8 @@ export class RoomDelivery {
   }
 
   report(report: BroadcastReport): void {
-    this.#outbox.give(report)
+    if (report.kind === 'missedVisitor') this.#listener.missed()
+    else this.#outbox.give(report)
   }
 
   // ---- sending -------------------------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ import type { Machine } from '../machine-interface.ts'
 import { PONG_TIMEOUT_MS } from '../reconnecting-socket/limits.ts'
 import { ReconnectingSocket, type SocketState } from '../reconnecting-socket/reconnecting-socket.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../room/limits.ts'
+import { knowsAllDeparted } from '../room/departures.ts'
 import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { framesOf } from '../wire/batch.ts'
 import { equalBytes, WireError } from '../wire/bytes.ts'
@@ -36,10 +37,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** The metadata in our last join. It may have changed since. */
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
+  #hasConnected = false
   #hasJoined = false
   /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
   #awayUntilMs = Number.NEGATIVE_INFINITY
   #heardAtMs = Number.NEGATIVE_INFINITY
+  /** The room's count of departures, up to the last one that we saw. */
+  #departures: number | undefined
   #unreported = 0
   #effects: RoomClientEffect[] = []
 
@@ -126,6 +130,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #connect(socket: number, pass: string): void {
     const { peer, sessionSecret: session } = this.#config
     const metadata = this.#metadata
+    this.#hasConnected = true
     this.#unreported = 0
     this.#joinedMetadata = metadata
     this.#lastWelcome = undefined
@@ -139,6 +144,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#awayUntilMs = Number.POSITIVE_INFINITY
+    // The others may have seen us join on a socket whose welcome never came. No room's count is near 0, so this reports a visitor.
+    else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
 
@@ -200,6 +207,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'joined':
         return this.#memberSeen(frame.member, nowMs, frame.hello)
       case 'left':
+        if (this.#departures !== undefined) this.#departures++
         return this.#changed(this.#left(frame, nowMs))
       case 'metadata':
         return this.#changed(this.roster.describe(frame.address, frame.metadata))
@@ -258,6 +266,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (this.#hasJoined) this.#awayUntilMs = nowMs + RECONNECT_GRACE_MS
     this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
     this.#hasJoined = true
+    const known = [this.#config, ...this.roster.members()]
+    const { departures } = this.#lastWelcome
+    if (!knowsAllDeparted(this.#lastWelcome, this.#departures ?? departures, known))
+      this.#emit({ kind: 'missedVisitor' })
+    this.#departures = departures
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#flush(nowMs)

@@ -62,12 +62,14 @@ export type RoomClientEffect =
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
 
-/** What the room says about our broadcasts. */
+/** What the room says about broadcasts. */
 export type BroadcastReport =
   | { readonly kind: 'accepted'; readonly token: number }
   /** The member reads too slowly, so the room may not have sent it our frames. */
   | { readonly kind: 'skipped'; readonly member: string }
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   | { readonly kind: 'throttled' }
+  /** A visitor may have come and gone while we were cut off. We will never get what it sent. */
+  | { readonly kind: 'missedVisitor' }
 
 export type EndReason = 'left' | SocketEnd

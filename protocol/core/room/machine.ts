@@ -31,6 +31,7 @@ import type { JoinFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
 import { MESSAGE_BYTES_MAX } from '../wire/limits.ts'
 import { addressOf } from '../wire/member-address.ts'
 import type { RoomConfig } from './config.ts'
+import { type Departures, newestDepartures, withDeparture } from './departures.ts'
 import {
   CONNECTIONS_OF_PEER_MAX,
   HELLO_BYTES_MAX,
@@ -111,6 +112,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly #originBytes: number
   /** Members removed by the current input. The host lists them until it performs the effects. */
   readonly #removed = new Set<Member>()
+  /** Undefined until the first join or leave after the object woke. */
+  #departures: Departures | undefined
+  #nowMs = 0
   #effects: RoomEffect[] = []
 
   /** In a group, the metadata of each join begins with the member's origin (../origin.ts). */
@@ -123,6 +127,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   receive(input: RoomInput, nowMs: number): readonly RoomEffect[] {
     this.#effects = []
     this.#removed.clear()
+    this.#nowMs = nowMs
     switch (input.kind) {
       case 'join':
         this.#join(input.join, input.grant, nowMs)
@@ -164,7 +169,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const address = addressOf(this.#freeSlot(), join.session)
     // Copies: a view would keep the whole join in memory, and the hello with it.
     const [peer, session, metadata] = [join.peer.slice(), join.session.slice(), join.metadata.slice()]
-    const member = newMember({ address, peer, session, metadata }, grant, nowMs)
+    const member = newMember({ address, peer, session, metadata }, grant, this.#recentDepartures(), nowMs)
     const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_HELLO
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: false, greeted: hello.length > 0 })
@@ -194,6 +199,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       kind: 'welcome',
       version: WIRE_VERSION,
       ...how,
+      ...this.#recentDepartures(),
       address: member.address,
       keepAliveMs: Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3)),
       presenceTimeoutMs,
@@ -225,10 +231,21 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   #remove(member: Member, reason: LeftReason, notice: RemovalNotice = {}): void {
+    this.#departures = withDeparture(this.#recentDepartures(member), member.session)
     this.#removed.add(member)
     this.#emit({ kind: 'remove', member, ...notice })
     const frame = encode({ kind: 'left', address: member.address, reason })
     this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
+    for (const other of this.#members.all()) {
+      if (this.#removed.has(other)) continue
+      return this.#emit({ kind: 'save', member: Object.assign(other, this.#departures) })
+    }
+  }
+
+  /** The host may no longer list a member whose closing socket woke the object. */
+  #recentDepartures(...leaving: Member[]): Departures {
+    this.#departures ??= newestDepartures([...leaving, ...this.#members.all()], this.#nowMs)
+    return this.#departures
   }
 
   /** Removes all members but `except` whose last ping or sweep is older than the presence timeout. */

@@ -6,6 +6,7 @@ import { FULL } from '../rate-limit/token-bucket.ts'
 import { equalBytes } from '../wire/bytes.ts'
 import { PEER_BYTES, SESSION_BYTES } from '../wire/frame-registry.ts'
 import type { RosterMember } from '../wire/frames.ts'
+import { DEPARTED_BYTES, type Departures } from './departures.ts'
 
 /** The machine changes the fields that are not readonly. Then it emits `save`. */
 export interface Member extends RosterMember {
@@ -22,11 +23,20 @@ export interface Member extends RosterMember {
   refusalsPaidUntilMs: number
   /** The member knows that it must wait until then, so it gets no further refusal before. */
   refusedUntilMs: number
+  /** The room's departures, as of the last time that this member was chosen to carry them through hibernation. */
+  departures: number
+  departed: Uint8Array
 }
 
-export function newMember(entry: RosterMember, grant: Uint8Array, nowMs: number): Member {
+export function newMember(
+  entry: RosterMember,
+  grant: Uint8Array,
+  departures: Departures,
+  nowMs: number,
+): Member {
   return {
     ...entry,
+    ...departures,
     grant,
     joinedAtMs: nowMs,
     sweptAtMs: 0,
@@ -44,13 +54,14 @@ export function describe(member: Member, metadata: Uint8Array, keptBytes: number
   return !equalBytes(before, member.metadata)
 }
 
-export const RECORD_VERSION = 2
+export const RECORD_VERSION = 3
 const ADDRESS_AT = 1
 const PEER_AT = ADDRESS_AT + 4
 const SESSION_AT = PEER_AT + PEER_BYTES
 const GRANT_AT = SESSION_AT + SESSION_BYTES
 const TIMES_AT = GRANT_AT + GRANT_BYTES
-const FIXED_BYTES = TIMES_AT + 6 * 8
+const DEPARTURES_AT = TIMES_AT + 6 * 8
+const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
 
 /**
  * Returns the member's record. Reuses the buffer of the last one if the length is the same, because nearly every message changes the
@@ -71,6 +82,8 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   view.setFloat64(TIMES_AT + 24, member.refusalsPaidUntilMs)
   view.setFloat64(TIMES_AT + 32, member.refusedUntilMs)
   view.setFloat64(TIMES_AT + 40, member.sweptAtMs)
+  view.setUint32(DEPARTURES_AT, member.departures)
+  record.set(member.departed, DEPARTURES_AT + 4)
   record.set(member.metadata, FIXED_BYTES)
   return record
 }
@@ -90,6 +103,8 @@ export function unpackMember(record: Uint8Array): Member | undefined {
     refusalsPaidUntilMs: view.getFloat64(TIMES_AT + 24),
     refusedUntilMs: view.getFloat64(TIMES_AT + 32),
     sweptAtMs: view.getFloat64(TIMES_AT + 40),
+    departures: view.getUint32(DEPARTURES_AT),
+    departed: record.slice(DEPARTURES_AT + 4, FIXED_BYTES),
     metadata: record.subarray(FIXED_BYTES),
   }
 }

@@ -203,6 +203,8 @@ const FIELDS: FrameFields = {
     tokensBurst: u32,
     bytesPerSecond: u32,
     bytesBurst: u32,
+    departures: u32,
+    departed: sized(rest),
   },
   roster: { last: flag, members: list(member) },
   joined: { member, hello: rest },

@@ -52,6 +52,9 @@ export interface WelcomeFrame {
   readonly tokensBurst: number
   readonly bytesPerSecond: number
   readonly bytesBurst: number
+  /** See ../room/departures.ts. */
+  readonly departures: number
+  readonly departed: Uint8Array
 }
 export interface RosterFrame {
   readonly kind: 'roster'

@@ -25,6 +25,8 @@ export const WELCOME: WelcomeFrame = {
   tokensBurst: 200,
   bytesPerSecond: 4 * 2 ** 20,
   bytesBurst: 8 * 2 ** 20,
+  departures: 0,
+  departed: new Uint8Array(),
 }
 
 const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)

@@ -72,6 +72,8 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     tokensBurst: u32,
     bytesPerSecond: u32,
     bytesBurst: u32,
+    departures: u32,
+    departed: bytes,
   }),
   roster: frame<'roster'>({
     kind: kind('roster'),

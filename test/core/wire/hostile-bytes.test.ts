@@ -4,6 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { GRANT_BYTES } from '../../../protocol/core/crypto/admission/pass.ts'
+import { newestDepartures } from '../../../protocol/core/room/departures.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
@@ -37,7 +38,9 @@ function outcome(read: (bytes: Uint8Array) => unknown, given: Uint8Array): unkno
 const records = fc.oneof(
   frameLike,
   fc.tuple(member, fc.nat(), bytes).map(([entry, nowMs, more]) => {
-    const record = packMember(newMember(entry, new Uint8Array(GRANT_BYTES), nowMs))
+    const record = packMember(
+      newMember(entry, new Uint8Array(GRANT_BYTES), newestDepartures([], nowMs), nowMs),
+    )
     return Uint8Array.from([...record, ...more])
   }),
 )

@@ -63,6 +63,7 @@ export interface Observer {
   started(call: Call): void
   settled(call: Call): void
   received(visit: Visit, number: number, from: Peer<Presence>): void
+  missedVisitor(visit: Visit): void
   peerEvent(visit: Visit, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void
   ended(visit: Visit): void
 }
@@ -278,8 +279,11 @@ export class Visit {
     this.room = room
     this.joinedAtMs = this.client.nowMs
     for (const peer of room.peers) observer.peerEvent(this, 'join', peer)
-    for (const event of ['join', 'update', 'leave', 'missed'] as const)
+    for (const event of ['join', 'update', 'leave'] as const)
       room.on(event, (peer) => observer.peerEvent(this, event, peer))
+    room.on('missed', (peer) =>
+      peer ? observer.peerEvent(this, 'missed', peer) : observer.missedVisitor(this),
+    )
     room.on('state', (state, error) => {
       this.client.log(`${this.name} is ${state} ${error?.message ?? ''}`)
       if (state !== 'closed' || this.endedAtMs !== NEVER) return

@@ -58,6 +58,7 @@ export class Contract implements Observer {
   readonly #faults: Faults
   readonly #pending = new Set<Call>()
   readonly #views = new Map<Visit, Map<Client, Acquaintance>>()
+  readonly #missedVisitorAtMs = new Map<Visit, number>()
   /** Visits that had an event since their `room.peers` was last compared with the events. */
   readonly #changed = new Set<Visit>()
 
@@ -130,6 +131,8 @@ export class Contract implements Observer {
       } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
         // A member knows that it may have missed messages if it was told so, or if it saw the sender leave, or has not always known it.
         const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
+        const isToldOfVisitor = (this.#missedVisitorAtMs.get(visit) ?? 0) >= call.startedAtMs
+        if (joinedAtMs === NEVER && !isToldOfVisitor) return ['visitor missed silently', what]
         const knewSender = peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, visit.joinedAtMs)
         const hasAlwaysBeenHealthy =
           from.isOpen && !this.#faults.troubled([from.client.page, visit.client.page], 0)
@@ -272,6 +275,17 @@ export class Contract implements Observer {
     known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
     known.peer = event === 'leave' ? undefined : peer
     this.#changed.add(visit)
+  }
+
+  missedVisitor(visit: Visit): void {
+    this.#stage.log?.(nameOf(visit), `event missed() in ${visit.name}`)
+    this.#stage.count('events: missed without a peer')
+    this.#missedVisitorAtMs.set(visit, this.#nowMs)
+    if (!this.#faults.troubled([visit.client.page], 0))
+      this.#stage.violation(
+        'needless missed',
+        `missed() at ${nameOf(visit)} came although it was never cut off`,
+      )
   }
 
   #mayMiss(visit: Visit, sender: Client): boolean {
