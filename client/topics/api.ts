@@ -19,9 +19,9 @@ export interface Topic<Message = unknown> extends Closable {
   /** Subscribers, this tab included. Above ten it is an estimate. */
   readonly size: number
   /**
-   * Sends to all other subscribers. Resolves when the relay has taken the message or, without the relay, when three subscribers have
-   * it (all, if there are fewer). Rejects with `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`, or after 30 s with
-   * `timeout`, which means that the outcome is unknown.
+   * Sends to all other subscribers. Resolves when the relay has taken the message. Without the relay, direct links deliver it at once, but the
+   * call keeps waiting. Rejects with `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`, or after 30 s with `timeout`, which
+   * means that the outcome is unknown.
    */
   send(message: Message, options?: SendOptions): Promise<void>
   readonly on: On<TopicEvents<Message>>

@@ -58,7 +58,7 @@ export class TopicCodec {
       this.#edgeKeys.unshift(edgeKey)
   }
 
-  /** Call it for one message after another. `nowMs` is the edge's time, and an empty `plain` makes a marker. Rejects with `too-large`. */
+  /** Call it for one message after another. `nowMs` is the edge's time. Rejects with `too-large`. */
   async sign(
     plain: Uint8Array,
     flags: Omit<MessageFlags, 'isCompressed'>,
@@ -98,7 +98,6 @@ export class TopicCodec {
     const { header, body } = partsOf(message)
     const opened = await this.#cipher.open(header, body)
     if (opened === undefined) return { verdict: 'invalid' }
-    if (opened.length === 0) return { verdict: 'marker' }
     // A copy, because the application may change bytes in its value, and neighbours get the original.
     const [value] = decodeCbor(message.isCompressed ? await decompress(opened) : opened.slice())
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }

@@ -19,7 +19,6 @@ export interface PublisherPorts {
   readonly closed: AbortSignal
   edgeTime(): Promise<number>
   compressFromBytes(): number
-  isUnrelayed(previousId: string | undefined): boolean
   give(input: GossipInput): void
 }
 
@@ -45,18 +44,8 @@ export class Publisher {
     this.#ports.closed.throwIfAborted()
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
-    await this.#publish(plain, options)
-  }
-
-  /** A marker that names another publisher's message stays out of our own chain. */
-  sendMarker(previousId?: string): void {
-    // The gossip machine asks again until the relay has taken a marker, so a failure needs no handling here.
-    this.#publish(new Uint8Array(), {}, previousId).catch(() => {})
-  }
-
-  async #publish(plain: Uint8Array, options: SendOptions, previousId?: string): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { codec, edgeTime, compressFromBytes, isUnrelayed, give } = this.#ports
+    const { codec, edgeTime, compressFromBytes, give } = this.#ports
     const answer = Promise.withResolvers<void>()
     let id: string | undefined
     const abort = () => answer.reject(new WaypostError('aborted', 'send: aborted', { cause: signal?.reason }))
@@ -66,14 +55,13 @@ export class Publisher {
     if (signal?.aborted) abort()
     const publish = async () => {
       const timeMs = await edgeTime()
-      const predecessor = previousId ?? this.#chain.at(-1)
-      const flags = { priority, isReliable: reliable, followsUnrelayed: isUnrelayed(predecessor) }
-      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, predecessor)
+      const flags = { priority, isReliable: reliable }
+      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, this.#chain.at(-1))
       if (!this.#pending.has(answer)) return
       this.#charge(costOf(signed.message))
       id = signed.message.id
       this.#answers.set(id, answer)
-      if (reliable && previousId === undefined) this.#chain.push(id)
+      if (reliable) this.#chain.push(id)
       give({ kind: 'publish', ...signed })
     }
     this.#signed = this.#signed.then(publish).catch(answer.reject)
@@ -142,6 +130,6 @@ const READ_ONLY_HINT = "Its access needs the right 'send', and must not list the
 function timedOut(timeoutMs: number): WaypostError {
   return new WaypostError(
     'timeout',
-    `send: neither the relay nor other subscribers confirmed the message within ${timeoutMs} ms`,
+    `send: the relay did not confirm the message within ${timeoutMs} ms; subscribers with direct links may have it`,
   )
 }

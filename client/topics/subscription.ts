@@ -61,7 +61,7 @@ export class Subscription implements SharedTopic {
       ended: (error) => this.end(error),
     })
     const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
-    this.#gossip = new Gossip({ self: host.self.connectionId, settings, random: Math.random })
+    this.#gossip = new Gossip({ settings, random: Math.random })
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
     this.#neighbours = new Neighbours({
       waypost,
@@ -80,7 +80,6 @@ export class Subscription implements SharedTopic {
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () => this.#neighbours.compressFromBytes,
-      isUnrelayed: (previousId) => this.#gossip.isUnrelayed(previousId),
       give: (input) => this.#runner.give(input),
     })
     this.relay.give({ kind: 'start' })
@@ -158,8 +157,6 @@ export class Subscription implements SharedTopic {
       case 'missed':
         for (const handle of this.#handles) handle.missed()
         return
-      case 'publishMarker':
-        return this.#publisher.sendMarker(effect.previousId)
       case 'sent':
       case 'refused':
         return this.#publisher.answered(effect)

@@ -1,10 +1,7 @@
 // The frames of a topic, between a subscriber and its relay, and between neighbours.
 // A frame is type 1, length 2, payload. One message of a socket or link holds several frames.
 
-import { toBase64url } from '../core/wire/base64url.ts'
-import { fromBase64url } from '../core/wire/base64url-decoder.ts'
 import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
-import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
   fromHex,
@@ -37,8 +34,7 @@ export type TopicFrame =
       readonly edgeKey: Uint8Array
       readonly pass: string
     }
-  /** `tabs` lists the subscribers of a small topic by connection id. */
-  | { readonly kind: 'size'; readonly size: number; readonly tabs: readonly string[] }
+  | { readonly kind: 'size'; readonly size: number }
   /** The rooms in which the subscriber finds its neighbours. */
   | { readonly kind: 'groups'; readonly home: string; readonly visit: string }
   | { readonly kind: 'wantGroups' }
@@ -48,8 +44,8 @@ export type TopicFrame =
       readonly reason: RefusalReason
       readonly retryAfterMs: number
     }
-  /** Asks the relay for the messages that it got since then. `node` is the relay object that the subscriber has lost. */
-  | { readonly kind: 'resume'; readonly sinceMs: number; readonly node: string }
+  /** Asks the relay for the messages that it got since then. */
+  | { readonly kind: 'resume'; readonly sinceMs: number }
   /** Ends the answer to `resume`. */
   | { readonly kind: 'replayed' }
   /** The relay cannot give this subscriber all messages. */
@@ -98,7 +94,7 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
     while (reader.remaining > 0) {
       const kind = KINDS[reader.u8() - FIRST_TYPE]
       if (kind === undefined) return undefined
-      if (kind === 'have' || kind === 'want' || kind === 'size') lists++
+      if (kind === 'have' || kind === 'want') lists++
       if (from === 'peer' && (frames.length >= PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists))
         return undefined
       const payload = new Reader(reader.bytes(reader.u16()))
@@ -143,9 +139,7 @@ function payloadOf(frame: TopicFrame): Uint8Array {
         .text(frame.pass)
         .done()
     case 'size':
-      writer.u32(frame.size)
-      for (const tab of frame.tabs) writer.bytes(fromBase64url(tab) as Uint8Array)
-      return writer.done()
+      return writer.u32(frame.size).done()
     case 'groups':
       return fromHex(frame.home + frame.visit)
     case 'wantGroups':
@@ -155,7 +149,7 @@ function payloadOf(frame: TopicFrame): Uint8Array {
     case 'refused':
       return writer.bytes(fromHex(frame.id)).u8(REASONS.indexOf(frame.reason)).u32(frame.retryAfterMs).done()
     case 'resume':
-      return writer.u64(frame.sinceMs).u8(frame.node.length).text(frame.node).done()
+      return writer.u64(frame.sinceMs).done()
   }
 }
 
@@ -190,7 +184,7 @@ function frameOf(kind: TopicFrame['kind'], reader: Reader): TopicFrame {
         pass: reader.text(reader.remaining),
       }
     case 'size':
-      return { kind, size: reader.u32(), tabs: list(() => toBase64url(reader.bytes(SESSION_BYTES))) }
+      return { kind, size: reader.u32() }
     case 'groups':
       return { kind, home: hex(GROUP_BYTES), visit: hex(GROUP_BYTES) }
     case 'wantGroups':
@@ -205,6 +199,6 @@ function frameOf(kind: TopicFrame['kind'], reader: Reader): TopicFrame {
         retryAfterMs: reader.u32(),
       }
     case 'resume':
-      return { kind, sinceMs: reader.u64(), node: reader.text(reader.u8()) }
+      return { kind, sinceMs: reader.u64() }
   }
 }

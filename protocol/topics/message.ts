@@ -22,7 +22,7 @@ export const CLAIM_BYTES = SPEAKER_SESSION_BYTES + SIZES.hash + 8 + ED25519.publ
 export const SPEAKER_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature
 const PREVIOUS_AT = ID_BYTES + 1
 const BODY_AT = PREVIOUS_AT + ID_BYTES
-const FLAG = { priority: 3, unreliable: 4, compressed: 8, followsUnrelayed: 16 } as const
+const FLAG = { priority: 3, unreliable: 4, compressed: 8 } as const
 
 export interface Speaker {
   readonly session: string
@@ -36,8 +36,6 @@ export interface MessageFlags {
   readonly priority: Priority
   readonly isReliable: boolean
   readonly isCompressed: boolean
-  /** True if the relay had not confirmed the previous message when this one was signed. */
-  readonly followsUnrelayed?: boolean
 }
 
 export interface TopicMessage extends MessageFlags {
@@ -72,7 +70,6 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
     priority: PRIORITIES[flags & FLAG.priority] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
-    followsUnrelayed: (flags & FLAG.followsUnrelayed) !== 0,
     bytes,
   }
 }
@@ -90,8 +87,7 @@ export function messageHeader(
   header[ID_BYTES] =
     PRIORITIES.indexOf(flags.priority) |
     (flags.isReliable ? 0 : FLAG.unreliable) |
-    (flags.isCompressed ? FLAG.compressed : 0) |
-    (flags.followsUnrelayed ? FLAG.followsUnrelayed : 0)
+    (flags.isCompressed ? FLAG.compressed : 0)
   header.set(fromHex(previousId), PREVIOUS_AT)
   return header
 }

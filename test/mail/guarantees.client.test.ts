@@ -142,7 +142,7 @@ describe('mail and links', () => {
     await expect.poll(() => newTab.status()?.state).toBe('waiting')
     lose()
     await sending
-    await alice.mail.send('next', { to: leader.id })
+    await (await open()).mail.send('next', { to: leader.id })
     await expect.poll(newTab.messages).toContain('next')
     expect(newTab.messages()).toEqual(['next'])
   })

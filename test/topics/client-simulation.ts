@@ -114,7 +114,6 @@ class TopicWorkload implements FeatureWorkload {
   #listen(subscriber: Subscriber, topic: Topic<number>): void {
     const { client, received } = subscriber
     const { name } = client.page
-    const openedAtMs = client.nowMs
     subscriber.topic = topic
     topic.on('message', (number, { from, via }) => {
       client.log(`receives t${number} via ${via}`)
@@ -130,11 +129,7 @@ class TopicWorkload implements FeatureWorkload {
       this.#stage.count('events: missed in a topic')
       subscriber.missedAtMs = client.nowMs
       const pages = [...client.observer.clients.values()].map(({ page }) => page)
-      // Section 7 allows a false alarm for a message from the last half second before the subscription.
-      const hasRaced = this.#publications.some(
-        ({ call }) => call.startedAtMs < openedAtMs && call.startedAtMs > openedAtMs - 600,
-      )
-      if (!hasRaced && !this.#faults.troubled(pages, 0))
+      if (!this.#faults.troubled(pages, 0))
         this.#stage.violation('needless missed in a topic', `at ${name}, without any fault`)
     })
     topic.on('state', (state, error) => client.log(`the topic is ${state} ${error?.message ?? ''}`))

@@ -15,7 +15,7 @@ import { isForged, type ToyOptions, toyMessage, toyPeer, toySpeaker } from './to
 
 /** A subscriber with the neighbours a, b and c, of which b wants bodies. It knows the speaker. */
 function subscriber(verdict: Verdict = 'valid') {
-  const machine = new Gossip({ self: 'self', settings: GOSSIP_DEFAULTS, random: () => 0.5 })
+  const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: BEGAN_AT_MS }
   const speaker = toySpeaker(0, clock.nowMs)
   const effects: GossipEffect[] = []
@@ -42,7 +42,7 @@ function subscriber(verdict: Verdict = 'valid') {
   hear(
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
-    { kind: 'size', size: 100, tabs: [] },
+    { kind: 'size', size: 100 },
     { kind: 'speaker', speaker },
   )
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
@@ -154,21 +154,24 @@ it('swallowed message: goes to the neighbours if the relay took it and none of t
   expect(sent()).toContain('unrelayed a')
 })
 
-it('send without the relay: resolves when three neighbours have the message', () => {
-  const { speaker, give, hear, next, of } = subscriber()
+it('send without the relay: takes the links at once, and resolves only when the relay has the message', () => {
+  const { speaker, clock, give, hear, wait, reconnect, next, of, sent } = subscriber()
   const { message } = next()
   give({ kind: 'relayLost' })
   give({ kind: 'publish', speaker, message })
-  for (const from of ['a', 'a', 'b']) hear(from, { kind: 'have', ids: [message.id] })
-  expect(of('sent')).toEqual([])
-  hear('c', { kind: 'have', ids: [message.id] })
+  expect(sent()).toContain('unrelayed a')
+  for (const from of ['a', 'b', 'c']) hear(from, { kind: 'have', ids: [message.id] })
+  wait(20_000)
+  reconnect(clock.nowMs)
+  expect([of('sent'), sent().at(-1)]).toEqual([[], 'message'])
+  hear(RELAY, { kind: 'message', message })
   expect(of('sent')).toHaveLength(1)
 })
 
 it('small topic: the first message on the links does not overtake one that takes the relay', () => {
   const { speaker, give, hear, next, of } = subscriber()
   const [first, second, third] = [next(), next(), next()]
-  hear(RELAY, { kind: 'size', size: 2, tabs: ['self', 'a'] })
+  hear(RELAY, { kind: 'size', size: 2 })
   for (const { message } of [first, second]) give({ kind: 'publish', speaker, message })
   hear(RELAY, first)
   give({ kind: 'publish', speaker, message: third.message })
@@ -193,22 +196,6 @@ it('flood of ids: wanted messages count against the neighbour too, before they a
   expect(of('check').length).toBeLessThanOrEqual(MESH_RATE.burst)
 })
 
-it('send without the relay: waits for subscribers that are not neighbours, but not for one whose link has failed', () => {
-  const { speaker, give, hear, wait, next, of } = subscriber()
-  const { message } = next()
-  for (const neighbour of ['b', 'c']) give({ kind: 'unlinked', neighbour })
-  hear(RELAY, { kind: 'size', size: 3, tabs: ['self', 'a', 'x'] })
-  give({ kind: 'relayLost' })
-  give({ kind: 'publish', speaker, message })
-  hear('a', { kind: 'have', ids: [message.id] })
-  wait(10_000)
-  expect(of('sent')).toEqual([])
-  give({ kind: 'linked', neighbour: 'x', peer: toyPeer(9) })
-  give({ kind: 'unlinked', neighbour: 'x' })
-  wait(2_000)
-  expect(of('sent')).toHaveLength(1)
-})
-
 it.each([
   ['is reported once if nobody fills it', false, 1],
   ['is not reported if a neighbour fills it', true, 0],
@@ -221,32 +208,6 @@ it.each([
   if (isFilled) hear('a', skipped)
   wait(200_000)
   expect(of('missed')).toHaveLength(reports)
-})
-
-it.each([
-  ['is reported if the relay never confirmed it', 300, true, 20_000, 1],
-  ['is reported if its publisher dated it a little early', -200, true, 20_000, 1],
-  ['is not reported if the relay confirmed it', 300, false, 20_000, 0],
-  ['is not reported if both were on their way to the relay when we subscribed', -20, true, 50, 0],
-  ['is not reported if it took only the links before we subscribed', -1_400, true, 20_000, 0],
-])('predecessor from the time of the subscription: %s', (_, datedMs, followsUnrelayed, afterMs, reports) => {
-  const { speaker, hear, wait, next, of } = subscriber()
-  wait(afterMs)
-  hear(RELAY, next({ previousId: toyMessage(speaker, BEGAN_AT_MS + datedMs).id, followsUnrelayed }))
-  wait(REPAIR_MS)
-  expect(of('missed')).toHaveLength(reports)
-})
-
-it('own message: counts as unrelayed until the relay confirms it, whatever the neighbours say', () => {
-  const { machine, speaker, give, hear, wait, next, of } = subscriber()
-  const { message } = next()
-  give({ kind: 'publish', speaker, message })
-  wait(GOSSIP_DEFAULTS.relayTimeoutMs)
-  for (const neighbour of ['a', 'b', 'c']) hear(neighbour, { kind: 'have', ids: [message.id] })
-  expect([of('sent').length, machine.isUnrelayed(message.id)]).toEqual([1, true])
-  hear(RELAY, { kind: 'have', ids: [message.id] })
-  give({ kind: 'publish', speaker, message: next({ isReliable: false }).message })
-  expect(machine.isUnrelayed(message.id)).toBe(false)
 })
 
 it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
@@ -292,7 +253,7 @@ it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => 
   expect(of('send')).toContainEqual({
     kind: 'send',
     to: RELAY,
-    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS, node: '' }],
+    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS }],
   })
   expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ speaker, message })))
   expect(of('missed')).toEqual([])

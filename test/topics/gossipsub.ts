@@ -57,7 +57,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   const wheel = new TimeWheel()
   const outcome = { latencies: [] as number[], bytes: 0, keyBytes: 0 }
   const nodes = graph.neighbours.map((_, node) => {
-    const machine = new Gossip({ self: `${node}`, settings: GOSSIP_DEFAULTS, random: () => random.unit() })
+    const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => random.unit() })
     return { machine, alarm: new WheelAlarm(wheel, () => give(node, { kind: 'wake' })) }
   })
   function give(node: number, input: GossipInput): void {

@@ -13,6 +13,8 @@ declare global {
       readonly via: TopicMessageInfo['via']
       readonly lateMs: number
     }[]
+    /** The outcome of each `send` so far: 'sent', or the code of its error. */
+    readonly outcomes: string[]
     neighbours(): number
   }
 }
@@ -27,6 +29,7 @@ export function subscribeIn(page: Page, edge: string, name: string, relayOnly = 
         waypost,
         topic,
         heard: [],
+        outcomes: [],
         neighbours: () => report().connections?.overlays[0]?.neighbours ?? 0,
       }
       topic.on('message', (text, { via, sentAt }) =>
@@ -53,9 +56,12 @@ export async function converse(
       async ([number, offsetMs, rounds, roundMs]) => {
         const sends = Array.from({ length: rounds }, async (_, round) => {
           await new Promise((resolve) => setTimeout(resolve, offsetMs + round * roundMs))
-          await subscriber.topic.send(`${number} ${round}`)
+          void subscriber.topic.send(`${number} ${round}`).then(
+            () => subscriber.outcomes.push('sent'),
+            ({ code }) => subscriber.outcomes.push(code),
+          )
         })
-        return (await Promise.allSettled(sends)).filter(({ status }) => status === 'rejected').length
+        await Promise.all(sends)
       },
       [number, (number * roundMs) / pages.length, rounds, roundMs] as const,
     ),
@@ -65,13 +71,15 @@ export async function converse(
     page.waitForFunction((count) => subscriber.heard.length >= count, count, { timeout: 30_000, polling: 50 })
   await hears(pages[0] as Page, each / 3)
   await halfway()
-  const rejected = (await Promise.all(talking)).reduce((sum, count) => sum + count)
+  await Promise.all(talking)
   await Promise.allSettled(pages.map((page) => hears(page, each)))
   const lists = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.heard)))
   const distinct = lists.reduce((sum, list) => sum + new Set(list.map(({ text }) => text)).size, 0)
   const all = lists.flat()
+  const outcomes = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.outcomes)))
   return {
-    rejected,
+    // Without the relay, a `send` waits until it times out.
+    rejected: outcomes.flat().filter((outcome) => outcome !== 'sent' && outcome !== 'timeout').length,
     expected: each * pages.length,
     missed: each * pages.length - distinct,
     doubled: all.length - distinct,

@@ -102,13 +102,13 @@ it('replay: survives hibernation, also when the socket that carried it closes me
   await expect.poll(() => publisher.last('size')).toMatchObject({ size: 1 })
   await hibernate()
   const back = await subscriber(topic.name, 'NA')
-  back.send({ kind: 'resume', sinceMs, node: '' })
+  back.send({ kind: 'resume', sinceMs })
   await expect.poll(() => back.last('replayed')).toBeDefined()
   expect([back.last('message'), back.last('missed')]).toEqual([frame, undefined])
 })
 
 it.each([
-  ['a crash is reported to the other objects when a subscriber resumes there', true],
+  ['a crash is reported to the other objects when the object next runs its alarm', true],
   ['hibernation is not mistaken for a crash when the last socket closes during it', false],
 ])('region: %s', async (_, doesCrash) => {
   const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
@@ -127,9 +127,7 @@ it.each([
     european.socket.close(1000)
     await expect.poll(rows).toBe(0)
   }
-  const back = await subscriber(topic.name, 'NA')
-  back.send({ kind: 'resume', sinceMs: Date.now(), node: 'weur' })
-  await expect.poll(() => back.last('replayed')).toBeDefined()
+  await runInDurableObject(region(), (object) => object.alarm?.())
   await expect.poll(rows).toBe(0)
   await expect.poll(() => home.last('missed') !== undefined).toBe(doesCrash)
 })
@@ -137,7 +135,7 @@ it.each([
 it.each([
   ['malformed', 'text'],
   ['malformed', Uint8Array.of(1, 2, 3)],
-  ['unexpected', encodeFrames([{ kind: 'size', size: 1, tabs: [] }])],
+  ['unexpected', encodeFrames([{ kind: 'size', size: 1 }])],
   ['too-large', new Uint8Array(600_000)],
 ])('relay: closes a socket whose message is %s', async (reason, message) => {
   const { socket, got } = await subscriber('junk', 'NA')

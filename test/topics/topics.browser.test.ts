@@ -19,7 +19,6 @@ it('edge killed: subscribers go on over their links, and one without links catch
   tags: ['slow'],
 }, async () => {
   const first = await browser.page()
-  // Without the relay, each `send` needs three other subscribers that it can reach.
   const pages = [first]
   while (pages.length < 4) pages.push(await browser.tabBeside(first))
   const hidden = await browser.tabBeside(first)
@@ -31,15 +30,16 @@ it('edge killed: subscribers go on over their links, and one without links catch
   expect(result.direct).toBeGreaterThan(0)
   await edge.up()
   await expect.poll(() => hidden.evaluate(() => subscriber.heard.length), { timeout: 40_000 }).toBe(24)
+  await expect.poll(() => first.evaluate(() => subscriber.outcomes)).toEqual(Array(6).fill('sent'))
 })
 
-it('silent neighbour: a sender stops waiting for it, and it catches up when it recovers', {
+it('silent neighbour: delays no other, and catches up when it recovers', {
   tags: ['slow'],
 }, async () => {
   const [ada, bob, eve] = await Promise.all([browser.page(), browser.page(), browser.page()])
   for (const page of [ada, bob, eve]) await subscribeIn(page, edge.url, 'pause')
   for (const page of [ada, bob, eve]) await hasNeighbours(page, 2)
-  // The link must outlast the timeout of `send`.
+  // The link must outlast the pause.
   for (const page of [ada, bob, eve])
     await page.evaluate(() => sdk.configure(subscriber.waypost, { failMs: 100_000 }))
   await edge.kill()
@@ -48,7 +48,10 @@ it('silent neighbour: a sender stops waiting for it, and it catches up when it r
   const paused = new Promise((resolve) => bobsDebugger.once('Debugger.paused', resolve))
   await bobsDebugger.send('Debugger.pause')
   await paused
-  for (const text of ['first', 'second']) await ada.evaluate((text) => subscriber.topic.send(text), text)
+  // Without the relay, `send` does not resolve.
+  for (const text of ['first', 'second'])
+    await ada.evaluate((text) => void subscriber.topic.send(text).catch(() => {}), text)
+  await expect.poll(() => eve.evaluate(() => subscriber.heard.length)).toBe(2)
   await bobsDebugger.detach()
   await expect
     .poll(() => bob.evaluate(() => subscriber.heard.map(({ text }) => text).sort()))

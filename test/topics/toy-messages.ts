@@ -39,7 +39,7 @@ export function toyMessage({ session }: Speaker, timeMs: number, options: ToyOpt
   const header = messageHeader(
     session,
     timeMs,
-    { priority, isReliable, isCompressed: false, followsUnrelayed: options.followsUnrelayed ?? false },
+    { priority, isReliable, isCompressed: false },
     options.previousId,
   )
   return parseMessage(

@@ -30,9 +30,9 @@ it('frames: decode to what was encoded', () => {
     { kind: 'wantSpeaker', session: speaker.session },
     { kind: 'have', ids: [message.id, message.id] },
     { kind: 'hello', wantsBodies: true, isCarrier: false },
-    { kind: 'size', size: 300_000, tabs: ['A'.repeat(22)] },
+    { kind: 'size', size: 300_000 },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
-    { kind: 'resume', sinceMs: BEGAN_AT_MS, node: 'weur.1' },
+    { kind: 'resume', sinceMs: BEGAN_AT_MS },
     { kind: 'missed' },
     { kind: 'replayed' },
   ]

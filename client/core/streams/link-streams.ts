@@ -151,6 +151,7 @@ export class LinkStreams {
         return lateError(
           failure.reason === 'not-allowed' ? 'not-allowed' : 'declined',
           REFUSALS[failure.reason],
+          { cause: failure.reason },
         )
       case 'over-window':
         return lateError('reset', 'the peer exceeded the window of the stream')

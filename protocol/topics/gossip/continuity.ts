@@ -3,24 +3,19 @@
 // The relay vouches for a period. A socket delivers in order, so each message or pong on it proves that we have everything
 // the relay wrote before. After a reconnect we ask for a replay from that point, and the relay says `missed` if its log does not
 // reach back that far. It also says so when it withholds a message from us, or learns that another relay object failed to reach it.
+// That covers every message whose `send` resolved, because only the relay confirms messages.
 //
-// Publishers vouch for single messages. Each message names the previous one of its tab, which reveals a gap whatever path the
-// messages took. We give the relay and the neighbours some time to fill a gap before we report it.
+// Publishers are a second source, which does not depend on the edge. Each message names the previous one of its tab, which reveals a gap even
+// if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
 //
 // Parameters called `edgeMs` and the fields that are marked so are times on the edge's clock. All others are on our own.
 
-import { ROOT } from '../address.ts'
 import { REPLAY_MS } from '../limits.ts'
 import { CLOCK_ERROR_MS, MISSED_EVERY_MS, MISSING_IDS_MAX, REPAIR_MS } from './limits.ts'
 import { type Emit, NEVER, RELAY } from './types.ts'
 
 /** An honest publisher's messages are dated at most this far ahead. One from just before we subscribed is not a gap. */
 const DATED_AHEAD_MS = 1_000
-/**
- * A message is dated early by the time that its publisher's welcome took. This allowance causes no false alarm in a calm topic, where a
- * publisher that hears of a newcomer gives the relay what took only the links in the last `relayTimeoutMs`.
- */
-const DATED_BEHIND_MS = 500
 
 export class Continuity {
   readonly #emit: Emit
@@ -34,9 +29,6 @@ export class Continuity {
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
   #hasMoved = false
-  /** The relay object of the last socket whose replay has ended, and that of the newest socket. */
-  #liveNode = ROOT
-  #node = ROOT
   /** Messages that exist and that we lack, with the time we learned of each. The oldest first. */
   readonly #missing = new Map<string, number>()
   #reportAtMs = NEVER
@@ -60,8 +52,7 @@ export class Continuity {
   }
 
   /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
-  welcomed(edgeMs: number, stepMs: number, node: string, nowMs: number): void {
-    this.#node = node
+  welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
     this.#welcomedAtMs = edgeMs
     if (this.#owedSinceMs === NEVER) {
       this.#owedSinceMs = edgeMs
@@ -74,7 +65,7 @@ export class Continuity {
     this.#relay = 'replaying'
     // The margin allows for a different relay object, which may have had a message before our old one did.
     const sinceMs = Math.floor(Math.max(this.#owedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
-    this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs, node: this.#liveNode }] })
+    this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
     if (this.#hasMoved) this.lost(nowMs)
     this.#hasMoved = false
   }
@@ -82,7 +73,6 @@ export class Continuity {
   replayed(nowMs: number): void {
     this.#relay = 'live'
     this.#liveAtMs = nowMs
-    this.#liveNode = this.#node
     this.#relayedUpToMs = this.#welcomedAtMs
   }
 
@@ -106,15 +96,9 @@ export class Continuity {
     if (this.isLive) this.#pingedAtMs = edgeMs
   }
 
-  /**
-   * A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. Near the start of the subscription, the
-   * date cannot tell whether we are owed it. If the relay had it, we were not, because the relay would have brought it. So it counts only
-   * if it was still unconfirmed at the edge time `unrelayedAtMs`, too late for a confirmation that was merely on its way.
-   */
-  skipped(id: string, edgeMs: number, unrelayedAtMs: number, nowMs: number): void {
-    const certainFromMs = this.#owedSinceMs + DATED_AHEAD_MS
-    const owedFromMs = unrelayedAtMs > certainFromMs ? this.#owedSinceMs - DATED_BEHIND_MS : certainFromMs
-    if (edgeMs > owedFromMs) this.expect(id, nowMs)
+  /** A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. */
+  skipped(id: string, edgeMs: number, nowMs: number): void {
+    if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
   }
 
   /** Reports a loss unless the message is found in time. */

@@ -16,8 +16,6 @@ export interface GossipSettings {
   readonly calmMs: number
   /** How often a subscriber tests its neighbours by asking for a message that it has. Default: 60,000. */
   readonly probeMs: number
-  /** Subscribers that must confirm a message before `send` resolves without the relay, or all in a smaller topic. Default: 3. */
-  readonly confirmations: number
   /** A neighbour has broken its promise if a wanted message has not come by then. Default: 3,000. */
   readonly promiseMs: number
   /** The relay has missed a message if it has not brought it this long after a neighbour did. Default: 1,000. */
@@ -33,7 +31,6 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
   echoTimeoutMs: 2_000,
   calmMs: 10_000,
   probeMs: 60_000,
-  confirmations: 3,
   promiseMs: 3_000,
   gapMs: 1_000,
   keptBytesMax: 8 * 2 ** 20,
@@ -60,8 +57,6 @@ export const REPAIR_MS = 10_000
 export const MISSING_IDS_MAX = 2_000
 /** A lasting cause of loss, such as a slow connection, is reported at most this often. */
 export const MISSED_EVERY_MS = 5_000
-/** A publisher repeats a marker this often until the relay has taken one. */
-export const MARKER_EVERY_MS = 10_000
 /** A probe asks for a message of at most this size, this long after it came. */
 export const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 /** A relay that restarts may lose what it took last. So a publisher resends the messages of this time. */

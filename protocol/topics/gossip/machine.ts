@@ -31,11 +31,8 @@ import { Speakers } from './speakers.ts'
 import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, NEVER, type Neighbour, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
-import { Witness } from './witness.ts'
 
 export interface GossipOptions {
-  /** Our connection id. */
-  readonly self: string
   readonly settings: GossipSettings
   readonly random: Random
 }
@@ -53,7 +50,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #wants: Wants
   readonly #outbox: Outbox
   readonly #continuity: Continuity
-  readonly #witness: Witness
   /** Messages that a neighbour brought, and when the relay has missed them. The earliest first. */
   readonly #gaps = new Map<string, number>()
   /** Ids for the next heartbeat, each with the neighbours that need no announcement. */
@@ -73,16 +69,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect) => void this.#effects.push(effect)
 
-  constructor({ self, settings, random }: GossipOptions) {
+  constructor({ settings, random }: GossipOptions) {
     this.#settings = settings
     this.#random = random
     this.#store = new MessageStore(settings.keptBytesMax)
     this.#wants = new Wants(settings, this.#emit)
     this.#speakers = new Speakers(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
-    this.#witness = new Witness(this.#emit, random)
     this.#outbox = new Outbox({
-      self,
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,
@@ -98,12 +92,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   get wakeAtMs(): number | undefined {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
-    const partsAtMs = Math.min(
-      this.#wants.wakeAtMs,
-      this.#outbox.wakeAtMs,
-      this.#continuity.wakeAtMs,
-      this.#witness.wakeAtMs,
-    )
+    const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
     const atMs = Math.min(this.#heartbeatAtMs, this.#calmAtMs, gapAtMs, probeAtMs, partsAtMs)
     return atMs === NEVER ? undefined : atMs
   }
@@ -116,11 +105,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   /** The host need not check another copy of such a message, and may call it valid. */
   hasSeen(id: string): boolean {
     return this.#store.has(id)
-  }
-
-  /** Returns the flag `followsUnrelayed` for a new message of ours with this predecessor. */
-  isUnrelayed(previousId: string | undefined): boolean {
-    return previousId !== undefined && previousId !== this.#outbox.relayedId
   }
 
   receive(input: GossipInput, nowMs: number): readonly GossipEffect[] {
@@ -151,14 +135,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#send(input.neighbour, this.#modeFrame('hello'))
       }
       case 'unlinked':
-        this.#neighbours.delete(input.neighbour)
-        this.#witness.unlinked(input.neighbour, nowMs)
-        return this.#outbox.unlinked(input.neighbour)
+        return void this.#neighbours.delete(input.neighbour)
       case 'relayLost':
         this.#calmAtMs = NEVER
         this.#setMode(true, this.#isCarrier)
         this.#continuity.interrupted()
-        this.#witness.disconnected()
         return this.#outbox.disconnected()
       case 'pong':
         return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
@@ -169,7 +150,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'publish':
         if (this.#speakers.get(input.speaker.session) === undefined) this.#speakers.add(input.speaker)
         this.#store.see(input.message.id, this.edgeTime(nowMs))
-        return this.#outbox.publish(input.message, nowMs, this.#witness.has(previousIdOf(input.message)))
+        return this.#outbox.publish(input.message, nowMs)
       case 'cancel':
         return this.#outbox.cancel(input.id)
     }
@@ -180,10 +161,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'message':
         return this.#relayed(frame.message, nowMs)
       case 'have':
-        for (const id of frame.ids) {
-          this.#outbox.taken(id, nowMs)
-          this.#witness.taken(id)
-        }
+        for (const id of frame.ids) this.#outbox.taken(id, nowMs)
         return
       case 'refused':
         return this.#outbox.refused(frame)
@@ -192,9 +170,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'wantSpeaker':
         return this.#outbox.speakerWanted(nowMs)
       case 'size':
-        return this.#outbox.listed(frame, nowMs)
+        this.#outbox.size = frame.size
+        return
       case 'welcome':
-        return this.#welcomed(frame.nowMs, frame.node, nowMs)
+        return this.#welcomed(frame.nowMs, nowMs)
       case 'replayed':
         return this.#continuity.replayed(nowMs)
       case 'missed':
@@ -207,7 +186,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#isTimely(id, nowMs)
     this.#gaps.delete(id)
-    this.#witness.relayed(message)
     if (isTimely) this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
     if (this.#store.has(id)) return this.#outbox.taken(id, nowMs)
     if (isReliable && (!isTimely || this.#speakers.get(session) === undefined))
@@ -220,7 +198,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#emit({ kind: 'reconnect' })
   }
 
-  #welcomed(edgeMs: number, node: string, nowMs: number): void {
+  #welcomed(edgeMs: number, nowMs: number): void {
     const isFirst = this.#subscribedAtMs === NEVER
     const errorMs = edgeMs - this.edgeTime(nowMs)
     const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
@@ -230,9 +208,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
     } else this.#calmAtMs = nowMs + this.#settings.calmMs
     this.#connectedAtMs = edgeMs
-    this.#continuity.welcomed(edgeMs, stepMs, node, nowMs)
+    this.#continuity.welcomed(edgeMs, stepMs, nowMs)
     this.#speakers.askRelayAgain()
-    this.#witness.connected(nowMs)
     this.#outbox.connected()
   }
 
@@ -296,23 +273,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) return
     this.#wants.answered(id, from)
     if (!this.#charge(neighbour, costOf(message), nowMs)) return
-    this.#outbox.heldBy(id, from)
-    if (this.#store.has(id)) this.#acknowledge(from, this.#speakers.get(message.session), message)
+    if (this.#store.has(id)) this.#outbox.heard(id)
     else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
     else if (this.#isSinceSubscription(id, nowMs)) this.#speakers.check({ from, message, isUnrelayed }, nowMs)
-  }
-
-  /** Returns true if the neighbour is the publisher. It waits for this answer. */
-  #acknowledge(from: string, speaker: Speaker | undefined, { id, isReliable }: TopicMessage): boolean {
-    const isPublisher = speaker !== undefined && this.#neighbours.get(from)?.peer === speaker.peer
-    if (isPublisher && isReliable) this.#send(from, { kind: 'have', ids: [id] })
-    return isPublisher
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
     const askAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
-      if (this.#store.has(id)) this.#outbox.heldBy(id, from)
+      if (this.#store.has(id)) this.#outbox.heard(id)
       else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
         this.#wants.announced(id, from, askAtMs)
     }
@@ -349,11 +318,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         ? this.#speakers.add(speaker)
         : this.#emit({ kind: 'drop', reason: 'not-allowed' })
     const { id } = message
-    if (from === RELAY) {
-      this.#gaps.delete(id)
-      this.#witness.relayed(message)
-    }
-    if (this.#store.has(id)) return void this.#acknowledge(from, speaker, message)
+    if (from === RELAY) this.#gaps.delete(id)
+    if (this.#store.has(id)) return
     const edgeMs = this.edgeTime(nowMs)
     const timeMs = timeOf(id, edgeMs)
     const lifeMs = speaker.expiresAtMs - timeMs
@@ -366,21 +332,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.found(id)
     this.#continuity.found(id)
     const previousId = previousIdOf(message)
-    if (previousId !== undefined && !this.#store.has(previousId)) {
-      // Neighbours also bring messages from before the subscription, so the time at which their copy arrives proves nothing.
-      const unrelayedAtMs = from === RELAY ? edgeMs : timeMs
-      this.#continuity.skipped(
-        previousId,
-        timeOf(previousId, edgeMs),
-        message.followsUnrelayed ? unrelayedAtMs : -NEVER,
-        nowMs,
-      )
-    }
-    const isFromPublisher = this.#acknowledge(from, speaker, message)
-    if (isFromPublisher && message.isReliable)
-      this.#witness.add({ from, speaker, message, isUnrelayed }, nowMs)
+    if (previousId !== undefined && !this.#store.has(previousId))
+      this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
+    const isFromPublisher = this.#neighbours.get(from)?.peer === speaker.peer
     if (verdict === 'invalid') return this.#emit({ kind: 'drop', reason: 'malformed' })
-    if (verdict === 'valid') this.#emit({ kind: 'deliver', speaker, message, from, value })
+    this.#emit({ kind: 'deliver', speaker, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
@@ -430,7 +386,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.wake(nowMs)
     this.#outbox.wake(nowMs)
     this.#continuity.wake(nowMs)
-    this.#witness.wake(nowMs, this.edgeTime(nowMs))
     if (nowMs >= this.#heartbeatAtMs) this.#announce()
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
       for (const [neighbour, { isCarrier, linkedAtMs }] of this.#neighbours)

@@ -16,11 +16,8 @@ export interface Check {
   readonly isUnrelayed?: boolean
 }
 
-/**
- * `invalid`: signed correctly, but not for the application. Its carrier is not blamed.
- * `marker`: a valid message without a value, which only names its predecessor.
- */
-export type Verdict = 'valid' | 'marker' | 'invalid' | 'forged'
+/** `invalid`: signed correctly, but not for the application. Its carrier is not blamed. */
+export type Verdict = 'valid' | 'invalid' | 'forged'
 
 export type GossipInput =
   | { readonly kind: 'frames'; readonly from: string; readonly frames: readonly TopicFrame[] }
@@ -54,9 +51,7 @@ export type GossipEffect =
     }
   /** Messages may have been lost to us. */
   | { readonly kind: 'missed' }
-  /** Asks the host to publish a marker, so that subscribers notice if they lack our last message, or else the given one. */
-  | { readonly kind: 'publishMarker'; readonly previousId?: string }
-  /** The relay took our message, or enough subscribers have it. */
+  /** The relay took our message. */
   | { readonly kind: 'sent'; readonly id: string }
   | {
       readonly kind: 'refused'

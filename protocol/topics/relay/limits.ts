@@ -51,7 +51,7 @@ export const CALL_PAUSE_MS = 1
 export const RELAY_CALL_TIMEOUT_MS = 2_000
 /** After it gave up on messages, it tries this often to tell the other object that they were lost. */
 export const LOSS_NOTICE_EVERY_MS = 5_000
-/** An object without subscribers that still has something to pass on sets an alarm this far ahead, which restarts it after a crash. */
+/** An object that has something to pass on to other objects sets an alarm this far ahead, which restarts it after a crash. */
 export const CRASH_CHECK_MS = 15_000
 
 /** What an object keeps for subscribers that reconnect: ten seconds of small messages at the default rate. Above: `missed`. */

@@ -7,13 +7,13 @@
 // 5. A subscriber gets every reliable message or the frame `missed`: after a replay that does not cover its absence, when it
 //    reads too slowly, and when a call between objects has failed.
 // 6. An object that crashes may take messages with it, so after a crash it reports a loss to the whole tree. It recognizes a crash by its
-//    row, which says that it was active although it now has no sockets. Its subscribers see to it that it is woken: they name it when
-//    they resume. An object without subscribers answers a call only after it has passed the call on, so its caller notices the crash.
+//    row, which says that it was active although it now has no sockets. An alarm wakes it, which is set while it has anything to pass
+//    on. An object without subscribers answers a call only after it has passed the call on, so its caller notices the crash.
 
 import type { Machine } from '../../core/machine-interface.ts'
 import { take } from '../../core/rate-limit/token-bucket.ts'
 import { equalBytes } from '../../core/wire/bytes.ts'
-import { isNode, ROOT } from '../address.ts'
+import { ROOT } from '../address.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
@@ -84,8 +84,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #newChildren = new Set<string>()
   /** Objects that have lost messages and do not know it yet, each with the time of the next attempt to tell it. */
   readonly #lossNotices = new Map<string, number>()
-  /** Objects whose subscribers have resumed here. True until we have called the object, and false until it has replied. */
-  readonly #toWake = new Map<string, boolean>()
   /** Unanswered calls whose failure would be a loss. */
   #openCalls = 0
   #isActive: boolean
@@ -93,8 +91,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #queue: Queued[] = []
   #pausedUntilMs = 0
   #toldSize: number | undefined
-  /** True if a subscriber came or went since the last `size`. */
-  #hasChanged = false
+  /** True if the last input asked for a message to be verified. The alarm is set then, so that it is stored before the acknowledgement leaves. */
+  #isVerifying = false
   #effects: RelayEffect<Socket>[] = []
 
   constructor({ node, nowMs, settings, unreadBytes, subscribers = [], stored }: RelayOptions<Socket>) {
@@ -115,9 +113,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#updateCompleteness(nowMs)
   }
 
-  /** True if the object has something to pass on, and no subscriber would wake it after a crash. The host then sets an alarm. */
+  /** True if a crash now could lose messages that other objects need. The host then sets an alarm, because no subscriber may ever return. */
   get needsAlarm(): boolean {
-    return this.#isActive && this.subscribers.size === 0
+    const hasMessages = this.#isVerifying || this.#queue.length > 0
+    const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
+    return this.#isActive && (isNeededByOthers || this.#openCalls + this.#lossNotices.size > 0)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -178,6 +178,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
     const effects = this.#effects
+    this.#isVerifying = effects.some((effect) => effect.kind === 'verify' && effect.message !== undefined)
     this.#effects = []
     return effects
   }
@@ -188,7 +189,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         this.#subscribers.add(input.socket, input.subscriber)
         this.tree.outside = input.outside ?? this.tree.outside
         this.#countSockets()
-        this.#subscribers.write(input.socket, [this.#sizeFrame()])
+        this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.size }])
         return this.#sendGroups(input.socket, input.subscriber)
       case 'leave':
         if (input.log === undefined || this.subscribers.has(input.socket))
@@ -205,7 +206,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#called(input.call, nowMs)
       case 'reply':
         if (mustArrive(input.call)) this.#openCalls--
-        if (this.#toWake.get(input.from) === false) this.#toWake.delete(input.from)
         if (input.tally === undefined) return this.#callFailed(input.from, input.call, nowMs)
         return this.tree.hear(input.from, input.tally, nowMs)
     }
@@ -237,7 +237,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #countSockets(): void {
-    this.#hasChanged ||= this.tree.own !== this.subscribers.size
     this.tree.own = this.subscribers.size
   }
 
@@ -262,8 +261,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
       case 'resume':
-        if (frame.node !== this.tree.node && isNode(frame.node) && !this.#toWake.has(frame.node))
-          this.#toWake.set(frame.node, true)
         return this.#replay(socket, frame.sinceMs, nowMs)
       default:
         return this.#subscribers.remove(socket, 'unexpected')
@@ -368,11 +365,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const frames: TopicFrame[] = []
     const { size } = this.tree
     const isSizeDue = queue.length > 0 ? size !== this.#toldSize : hasDrifted(size, this.#toldSize)
-    // A small topic tells each change, because its publishers rely on the list of tabs.
-    if (isSizeDue || (this.#hasChanged && size <= SMALL_TOPIC_BELOW)) {
-      frames.push(this.#sizeFrame())
+    if (isSizeDue || (size !== this.#toldSize && size <= SMALL_TOPIC_BELOW)) {
+      frames.push({ kind: 'size', size })
       this.#toldSize = size
-      this.#hasChanged = false
     }
     for (const { message, known } of queue) {
       const isNew = known.speaker.expiresAtMs - SPEAKER_LIFETIME_MS > nowMs - NEW_SPEAKER_MS
@@ -399,10 +394,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const [node, atMs] of this.#lossNotices)
       if (atMs <= nowMs && !batches.has(node)) batches.set(node, [])
     for (const node of this.#newChildren) if (!batches.has(node)) batches.set(node, [])
-    for (const [node, isDue] of this.#toWake) {
-      if (isDue && !batches.has(node)) batches.set(node, [])
-      this.#toWake.set(node, false)
-    }
     for (const [to, batch] of batches) {
       const messages = batch.map(({ message }) => message)
       const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
@@ -424,12 +415,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#effects.push({ kind: 'call', to, call })
     }
     return batches.size
-  }
-
-  #sizeFrame(): TopicFrame {
-    const { size, node, objects } = this.tree
-    const isListed = size < SMALL_TOPIC_BELOW && node === ROOT && objects === 1
-    return { kind: 'size', size, tabs: isListed ? [...this.subscribers.values()].map(({ tab }) => tab) : [] }
   }
 
   #sendGroups(socket: Socket, { peer }: Subscriber): void {

@@ -121,6 +121,18 @@ describe('membership', () => {
     expect(scene.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
   })
 
+  it('keeps the messages of a stranger while we are cut off, because the next roster may show it', () => {
+    const scene = new Scene().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
+    expect(
+      scene
+        .give({ kind: 'interrupted' })
+        .after(3 * STRANGER_WAITS_MS)
+        .take(),
+    ).toEqual([])
+    scene.give({ kind: 'arrived', member: 'bob', reach: 'edge' })
+    expect(scene.take()).toContain('release hello')
+  })
+
   it('evicts a member that said goodbye, once the edge no longer shows it', () => {
     const scene = withBob().presence('bob', 2, null)
     expect(scene.take()).toEqual([])

@@ -105,6 +105,7 @@ describe('room under random conversations', () => {
         for (const next of steps) {
           for (const conversation of conversationsOf) conversation.take(next)
           evicted.host.evict()
+          if (awake.host.count === 0) awake.host.evict() // No member carries the departures of an empty room.
           expect(evicted.effects.map(described)).toEqual(awake.effects.map(described))
           awake.effects.length = 0
           evicted.effects.length = 0

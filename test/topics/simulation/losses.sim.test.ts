@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
-import { RELAYED_AGE_MAX_MS, REPLAY_MS } from '../../../protocol/topics/limits.ts'
+import { REPLAY_MS } from '../../../protocol/topics/limits.ts'
 import type { SimPeer } from './peer.ts'
 import type { RelayObject } from './relay-tree.ts'
 import { warmSpeakers } from './scenarios.ts'
@@ -87,20 +87,21 @@ it('reports a last message that one relay object could not pass to another', () 
   expect({ silent, told }).toEqual({ silent: 0, told: missed })
 })
 
-it('reports a last message that only the neighbours of its publisher have', () => {
+it('confirms no message that only the neighbours of its publisher have, because they may all leave', () => {
   const { topic, ada } = topicOf({ size: 5, hasLinks: true })
+  const linked = [...topic.all]
   topic.canLink = () => false
   topic.join()
   topic.wheel.run(2_000)
-  for (const peer of topic.all.slice(0, 5)) cutOff(peer)
+  for (const peer of linked) cutOff(peer)
   topic.wheel.run(1_000)
   topic.talk([ada], 1)
-  topic.wheel.run(RELAYED_AGE_MAX_MS)
-  ada.isOffline = false
-  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0 })
+  topic.wheel.run(10_000)
+  for (const peer of linked) topic.leave(peer)
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 1, silent: 0 })
 })
 
-it('reports a last message that took the links before its publisher heard of a newcomer', () => {
+it('delivers a last message to a newcomer that its publisher has not heard of', () => {
   const { topic, ada } = topicOf({ hasLinks: true })
   ada.isRelaySilent = true
   topic.canLink = () => false
@@ -110,41 +111,7 @@ it('reports a last message that took the links before its publisher heard of a n
   topic.wheel.run(10_000)
   ada.object?.reset(ada)
   ada.isRelaySilent = false
-  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0, told: 1 })
-})
-
-it.each([
-  ['delivers', 5_000, { missed: 0, told: 0 }],
-  ['reports', RELAYED_AGE_MAX_MS, { missed: 1, told: 1 }],
-])(
-  '%s the last message of a publisher that left while its neighbours were cut off',
-  (_, outageMs, outcome) => {
-    const { topic, ada } = topicOf({ size: 5, hasLinks: true })
-    const linked = [...topic.all]
-    topic.canLink = () => false
-    topic.join()
-    topic.wheel.run(2_000)
-    for (const peer of linked) cutOff(peer)
-    topic.wheel.run(1_000)
-    topic.talk([ada], 1)
-    topic.leave(ada)
-    topic.wheel.run(outageMs)
-    for (const peer of linked) peer.isOffline = false
-    const report = topic.report(2 * RECOVERY_MS)
-    expect(report).toMatchObject({ unconfirmed: 0, silent: 0, doubled: 0, missed: outcome.missed })
-    expect(report.told).toBeGreaterThanOrEqual(outcome.told)
-  },
-)
-
-it('reports a last message that took the links if its publisher leaves without hearing of a newcomer', () => {
-  const { topic, ada } = topicOf({ hasLinks: true })
-  ada.isRelaySilent = true
-  topic.canLink = () => false
-  topic.join()
-  topic.wheel.run(2_000)
-  topic.talk([ada], 1)
-  topic.leave(ada)
-  expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 0, missed: 1, silent: 0, told: 1 })
+  expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
 it('neither reports nor repeats the last message of a publisher that leaves a calm topic', () => {
@@ -174,6 +141,22 @@ it.each([
   for (const peer of topic.all)
     if (peer === ada || (doAllLeave && peer.object === crashing)) topic.leave(peer)
   crashing.restart()
+  for (const object of others) object.isUnreachable = false
+  const { missed, silent } = topic.report(RECOVERY_MS)
+  expect(missed).toBeGreaterThan(50)
+  expect(silent).toBe(0)
+})
+
+it('reports the crash of a relay object to which no subscriber returns', () => {
+  const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
+  const crashing = ada.object as RelayObject
+  const others = [...topic.relays.objects.values()].filter((object) => object !== crashing)
+  for (const object of others) object.isUnreachable = true
+  topic.publish(ada)
+  topic.wheel.run(1_000)
+  const stranded = topic.all.filter(({ object }) => object === crashing)
+  crashing.restart()
+  for (const peer of stranded) topic.leave(peer)
   for (const object of others) object.isUnreachable = false
   const { missed, silent } = topic.report(RECOVERY_MS)
   expect(missed).toBeGreaterThan(50)

@@ -94,7 +94,7 @@ export class SimPeer implements RelayClient {
       isReachable: !isPhone,
       isServer: false,
     }
-    this.gossip = new Gossip({ self: this.name, settings: GOSSIP_DEFAULTS, random })
+    this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
     this.topology = new Topology({ self: this.member, settings: DEFAULTS, random })
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.give({ kind: 'wake' }))
     this.#topologyAlarm = new WheelAlarm(wheel, () => this.giveTopology({ kind: 'wake' }))
@@ -116,7 +116,7 @@ export class SimPeer implements RelayClient {
   /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
     const { speaker, message } = this.sign({ previousId: this.#previousId, ...options })
-    if (message.isReliable && options?.previousId === undefined) this.#previousId = message.id
+    if (message.isReliable) this.#previousId = message.id
     signed?.(message.id)
     this.give({ kind: 'publish', speaker, message })
     return message.id
@@ -194,8 +194,6 @@ export class SimPeer implements RelayClient {
       case 'missed':
         this.toldAtMs = this.#world.wheel.nowMs
         return
-      case 'publishMarker':
-        return void this.publish(effect.previousId === undefined ? {} : { previousId: effect.previousId })
       case 'sent':
       case 'refused':
         return this.#world.answered(this, effect)

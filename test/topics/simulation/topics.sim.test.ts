@@ -5,7 +5,9 @@ import { churn, edgeLost, hostile, meshOnly, silentRelays, warmSpeakers, withTre
 import { SimTopic } from './topic.ts'
 
 const seed = 1
-const COMPLETE = { missed: 0, doubled: 0, unconfirmed: 0, refused: 0 }
+/** Only the relay confirms messages, so their publishers keep waiting while it is away. */
+const DELIVERED = { missed: 0, doubled: 0, refused: 0 }
+const COMPLETE = { ...DELIVERED, unconfirmed: 0 }
 /** Nobody was told of a loss either. */
 const CALM = { ...COMPLETE, told: 0 }
 
@@ -18,13 +20,13 @@ it('tree: brings each message once, nearly as fast as direct lines', () => {
 it.each([{ droppers: 0.2 }, { phones: 0.3 }])(
   'mesh: delivers everything without the edge, with %o',
   (shares) => {
-    expect(meshOnly({ size: 120, seed, ...shares }, 5)).toMatchObject(COMPLETE)
+    expect(meshOnly({ size: 120, seed, ...shares }, 5)).toMatchObject(DELIVERED)
   },
 )
 
 it('edge lost: nothing is missed or later than 3 s, and subscribers go back to ids when it returns', () => {
   const { back, ...lost } = edgeLost({ size: 60, seed })
-  expect(lost).toMatchObject({ ...COMPLETE, wantedBodies: 1 })
+  expect(lost).toMatchObject({ ...DELIVERED, wantedBodies: 1 })
   expect(lost.max).toBeLessThan(3_000)
   expect(back).toMatchObject({ ...COMPLETE, wantedBodies: 0, linkBytes: { bodies: 0 } })
 })
@@ -38,7 +40,7 @@ it('silent relay: ids reveal it, and later messages come as bodies', () => {
 
 it('churn: subscribers that stay miss nothing, with the edge and without it', () => {
   const { withEdge, withoutEdge } = churn({ size: 80, seed }, 0.005, 10)
-  expect([withEdge, withoutEdge]).toMatchObject([CALM, CALM])
+  expect([withEdge, withoutEdge]).toMatchObject([CALM, { ...DELIVERED, told: 0 }])
 })
 
 it.each([1, 10])(
@@ -49,13 +51,14 @@ it.each([1, 10])(
   },
 )
 
-it('small topic: messages take the links, and the relay gets none', () => {
+it('small topic: messages take the links at once, so they do not wait for the relay', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
   const speakers = warmSpeakers(topic, 1)
-  const { machine } = topic.relays.objectOf('')
+  for (const peer of topic.all) peer.isRelaySilent = !speakers.includes(peer)
   topic.talk(speakers, 5)
-  expect(topic.report()).toMatchObject({ ...CALM, expected: 10 })
-  expect(machine.messages).toBe(1)
+  const { max, ...counts } = topic.report()
+  expect(counts).toMatchObject({ ...CALM, expected: 10 })
+  expect(max).toBeLessThan(500)
 })
 
 it('small topic: a newcomer without links gets a message that was sent as it joined', () => {
@@ -99,7 +102,7 @@ it('silent relay of a publisher: its neighbours hand the message to their relays
   topic.join()
   for (const speaker of speakers) speaker.isRelaySilent = true
   topic.talk(speakers, 2)
-  expect(topic.report()).toMatchObject({ ...COMPLETE, expected: 40 })
+  expect(topic.report()).toMatchObject({ ...DELIVERED, expected: 40 })
 })
 
 it('relay restart: subscribers without links reconnect within 3 s, and get what they missed', () => {
