@@ -35,7 +35,7 @@ export async function doctorDeployed(url: string | undefined): Promise<void> {
     () => Promise.all([base.href, ...others.map((other) => `${other}/`)].map(healthRow)),
     () => peerRows(base, bootstrap.access),
     () => siteRows(base, isDeployed),
-    () => figureRows(base, isDeployed),
+    () => metricRows(base, isDeployed),
   ]
   let missed = 0
   for (const check of checks)
@@ -154,18 +154,19 @@ async function peerRows(base: URL, access: string): Promise<Row[]> {
   }
 }
 
-async function figureRows(base: URL, isDeployed: boolean): Promise<Row[]> {
+async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
   const row = {
-    name: 'figures of the last day',
+    name: 'metrics of the last day',
     goal: 'errors, latency by region, availability, loss and partitions',
   }
   if (findAdminToken(base) === undefined)
     return [{ ...row, figure: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' }]
   const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').ask<{
-    goals: Row[]
+    goals: (Omit<Row, 'figure'> & { value: string })[]
     hasWebhook: boolean
-  }>('GET', 'network/figures', { range: 'day' })
-  const rows = goals.map((goal): Row => {
+  }>('GET', 'network/metrics', { range: 'day' })
+  const rows = goals.map(({ value: figure, ...rest }): Row => {
+    const goal = { ...rest, figure }
     const name = `${goal.name}, last day`
     if (goal.state !== 'unknown') return { ...goal, name }
     const state = goal.name === OF_CLOUDFLARE && !isDeployed ? 'deploy' : 'unknown'

@@ -15,6 +15,8 @@ import { OwnCounts } from './own-counts.ts'
  * because a request for the period would delay the first message.
  */
 const ALONE_MS = 5_000
+/** The first report comes within this time, even if the period is longer, so that short visits are reported too. */
+const FIRST_REPORT_MS_MAX = 60_000
 
 export function openReports(waypost: Waypost): void {
   const host = hostOf(waypost, 'network')
@@ -26,10 +28,10 @@ export function openReports(waypost: Waypost): void {
     // A process in Node does not stay alive for reports.
     ;(timer as { unref?: () => void }).unref?.()
   }
-  const schedule = async (periods: number) => {
+  const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
     const reportEveryMs = await host.edges.reportEveryMs()
     if (reportEveryMs === 0 || host.signal.aborted) return
-    wait(reportEveryMs * periods, () => {
+    wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
@@ -37,7 +39,7 @@ export function openReports(waypost: Waypost): void {
   // The first period is random, so that clients that started together do not report together.
   let isStarted = false
   const start = () => {
-    if (!isStarted) void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random())
+    if (!isStarted) void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
     isStarted = true
   }
   wait(ALONE_MS, start)

@@ -5,8 +5,8 @@ import {
   type ClientCountName,
   type ClientCounts,
   COUNTED_ERRORS,
-} from '../../protocol/network/figures/client-counts.ts'
-import { PATH_SECONDS_MIN } from '../../protocol/network/figures/limits.ts'
+} from '../../protocol/network/client-counts.ts'
+import { PATH_SECONDS_MIN } from '../../protocol/network/limits.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { Tab } from '../core/types.ts'
 

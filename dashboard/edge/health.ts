@@ -6,7 +6,8 @@ export type Health =
   | { readonly kind: 'degraded' | 'quota' }
   | { readonly kind: 'down' }
 
-const EVERY_MS = 10_000
+/** A check that reaches the edge may cost an object request. */
+const EVERY_MS = 60_000
 const EVERY_WHILE_NOT_UP_MS = 2_000
 const TIMEOUT_MS = 6_000
 

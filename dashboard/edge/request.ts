@@ -5,7 +5,7 @@ import { sanitize } from '../untrusted-text.ts'
 import { adminToken } from './admin-token.ts'
 import { isRecord, numberOr, textOr } from './json.ts'
 
-export const ANSWER_MS_MAX = 10_000
+const ANSWER_MS_MAX = 10_000
 const SAID_CHARS_MAX = 160
 
 export interface Failure {
@@ -47,7 +47,12 @@ export async function requestJson<T>(
   }
 }
 
-export function headersOf(withBody: boolean): Record<string, string> {
+/** Requests an answer whose type the dashboard shares with the edge that serves it. */
+export function requestTrusted<T>(path: string, signal: AbortSignal): Promise<Answer<T>> {
+  return requestJson(path, (body) => body as T, { signal })
+}
+
+function headersOf(withBody: boolean): Record<string, string> {
   const token = adminToken.value
   return {
     ...(withBody ? { 'Content-Type': 'application/json' } : {}),
@@ -77,7 +82,7 @@ const WORDS: Readonly<Record<string, string>> = {
   internal: 'The edge failed. Its log has the reason.',
 }
 
-export function failureOf(status: number, said: unknown): Failure {
+function failureOf(status: number, said: unknown): Failure {
   const error = isRecord(said) && isRecord(said.error) ? said.error : {}
   const code = textOr(error.code, `status-${status}`)
   const message = sanitize(textOr(error.message, ''), SAID_CHARS_MAX)

@@ -3,8 +3,8 @@
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
-import type { QueueStats } from '../edge/responses.ts'
 import { bytes, count, duration } from '../format.ts'
+import type { QueueStats } from './responses.ts'
 
 export interface Bar {
   readonly key: string
@@ -43,7 +43,7 @@ const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', l
 export class QueuePanel {
   readonly element: HTMLElement
   readonly #bars = new Bars()
-  readonly #note = make('p', { class: 'empty', role: 'status' }, 'Asking…')
+  readonly #note = make('p', { class: 'empty', role: 'status' }, 'Loading…')
 
   constructor() {
     this.element = make(
@@ -55,13 +55,15 @@ export class QueuePanel {
     )
   }
 
-  show({ total, bytes: size, mailboxes, oldestAgeMs, depths }: QueueStats): void {
+  show({ mailboxes, priorities, total: { depth: total, bytes: size, oldestAgeMs } }: QueueStats): void {
     const boxes = `${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
     const oldest = oldestAgeMs === null ? '' : `, the oldest for ${duration(oldestAgeMs)}`
     const text =
       total === 0 ? `No messages wait in ${boxes}.` : `${count(total)} in ${boxes}, ${bytes(size)}${oldest}.`
     setText(this.#note, text)
-    this.#bars.show(PRIORITIES.map((key) => ({ key, name: PRIORITY_NAMES[key], value: depths[key] })))
+    this.#bars.show(
+      PRIORITIES.map((key) => ({ key, name: PRIORITY_NAMES[key], value: priorities[key].depth })),
+    )
   }
 
   failed({ words }: Failure): void {
@@ -96,7 +98,7 @@ const CODE_CHARS_MAX = 40
 export class RefusalsPanel {
   readonly element: HTMLElement
   readonly #bars = new Bars()
-  readonly #note = make('p', { class: 'empty' }, 'Asking…')
+  readonly #note = make('p', { class: 'empty' }, 'Loading…')
 
   constructor() {
     this.element = make(

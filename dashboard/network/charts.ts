@@ -2,9 +2,9 @@
 
 import { Chart, type ChartSpec } from '../chart.ts'
 import { make, setText } from '../dom.ts'
-import type { HistoryPoint } from '../edge/responses.ts'
 import { bytes, clock, count, duration, milliseconds } from '../format.ts'
 import { columnHead, scrollRegion } from '../table.ts'
+import type { HistoryPoint } from './responses.ts'
 
 const perSecond = (value: number) => `${count(Math.round(value * 10) / 10)}/s`
 
@@ -69,9 +69,9 @@ export class Charts {
       make(
         'details',
         {},
-        make('summary', {}, 'The newest figures as a table'),
+        make('summary', {}, 'The latest metrics as a table'),
         scrollRegion(
-          'The newest figures',
+          'The latest metrics',
           make('table', {}, make('thead', {}, make('tr', {}, ...head.map(columnHead))), this.#table),
         ),
       ),
@@ -108,6 +108,6 @@ export class Charts {
 /** Returns the time between each point and the one before it. For the first point, this is the time of the second one. */
 function secondsOf(history: readonly HistoryPoint[]): number[] {
   const between = history.map(({ atMs }, at) => Math.max(1, (atMs - (history[at - 1]?.atMs ?? 0)) / 1_000))
-  if (between.length > 0) between[0] = between[1] ?? 30
+  if (between.length > 0) between[0] = between[1] ?? 60
   return between
 }

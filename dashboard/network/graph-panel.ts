@@ -2,13 +2,13 @@
 
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
-import type { Topology } from '../edge/responses.ts'
 import { count } from '../format.ts'
 import { REGION_ORDER, regionName } from '../regions.ts'
 import { FAST_MS, SLOW_MS } from './graph/canvas-renderer.ts'
 import { GraphView } from './graph/graph-view.ts'
 import { PeerDetails } from './peer-details.ts'
 import { NetworkPeerList } from './peer-list.ts'
+import type { Topology } from './responses.ts'
 
 const NO_PEERS = 'There are no peers in this network. Open the page “Try it” in another tab to add one.'
 const RESTRICTED = 'Peers and their links need the admin token. Enter it on the Administration page.'

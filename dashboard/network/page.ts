@@ -8,7 +8,7 @@ import type { Page } from '../router.ts'
 import { QueuePanel, RefusalsPanel } from './bar-charts.ts'
 import { Charts } from './charts.ts'
 import { GraphPanel } from './graph-panel.ts'
-import { type FeaturePanel, Feed, type FeedListener } from './live-data.ts'
+import { type FeaturePanel, type FeedListener, pollNetwork } from './live-data.ts'
 import { StatusPanel } from './status-panel.ts'
 
 export function open(place: HTMLElement): Page {
@@ -21,7 +21,7 @@ class NetworkPage implements Page {
   #status = new StatusPanel()
   #listener: FeedListener | undefined
   #graph: GraphPanel | undefined
-  #feed: Feed | undefined
+  #feed: AbortController | undefined
   /** The name of the shown network. It is kept while the page is hidden. */
   #network: string | undefined
   #isShown = false
@@ -85,8 +85,8 @@ class NetworkPage implements Page {
       freshness: (freshness) => this.#status.freshness(freshness),
       health: (health) => {
         this.#status.show(health)
-        refusals.show(health.refusals, health.traffic.windowMs)
-        if (health.history !== undefined) charts.show(health.history)
+        refusals.show(Object.entries(health.refusals), health.traffic.windowMs)
+        charts.show(health.history)
       },
       topology: (topology) => graph.update(network, topology),
       topologyFailed: (failure) => graph.failed(failure),
@@ -99,11 +99,12 @@ class NetworkPage implements Page {
     const isWatched = this.#isShown && !document.hidden
     if (!isWatched) return this.#leave()
     if (this.#feed !== undefined || this.#network === undefined || this.#listener === undefined) return
-    this.#feed = new Feed(this.#network, this.#listener)
+    this.#feed = new AbortController()
+    void pollNetwork(this.#network, this.#listener, this.#feed.signal)
   }
 
   #leave(): void {
-    this.#feed?.end()
+    this.#feed?.abort()
     this.#feed = undefined
   }
 

@@ -2,11 +2,12 @@
 
 import { make, setDefinitions, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'
-import { type PeerFacts, readPeerFacts, type Topology, type TopologyLink } from '../edge/responses.ts'
+import { type PeerFacts, readPeerFacts } from '../edge/responses.ts'
 import { clock, count, dateTime, duration, milliseconds, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
 import { PeerListing } from './blacklist-controls.ts'
+import type { Topology, TopologyLink } from './responses.ts'
 
 const LINKS_SHOWN_MAX = 12
 const ROOM_CHARS_MAX = 60
@@ -79,7 +80,7 @@ export class PeerDetails {
       ['Region', regionName(peer.region)],
       ['Rooms', rooms.length === 0 ? 'none' : rooms.join(', ')],
       ['Links', `${count(direct)} direct, ${count(links.length - direct)} by the relay`],
-      ...(peer.sinceMs === null ? [] : [['Here for', duration(topology.atMs - peer.sinceMs)] as const]),
+      ['Here for', duration(topology.atMs - peer.sinceMs)],
     ])
     this.#showLinks(topology, at, links)
   }

@@ -1,10 +1,10 @@
 // A searchable list of the graph's peers, also for keyboards and screen readers.
 
 import { make, setText } from '../dom.ts'
-import type { Topology, TopologyPeer } from '../edge/responses.ts'
 import { count, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
+import type { Topology, TopologyPeer } from './responses.ts'
 
 export interface PeerListListener {
   chosen(peer: string | undefined): void

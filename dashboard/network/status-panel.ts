@@ -1,12 +1,12 @@
-// A network's health: its status, the reasons for it, and the main figures.
+// A network's health: its status, the reasons for it, and the main metrics.
 
 import { announce, make, setPill, setText, type Tone } from '../dom.ts'
-import type { NetworkHealth, Status } from '../edge/responses.ts'
 import { bytes, clock, count, duration, milliseconds } from '../format.ts'
 import { sanitize } from '../untrusted-text.ts'
 import type { Freshness } from './live-data.ts'
+import type { HealthStatus, NetworkHealth } from './responses.ts'
 
-const SAID: Readonly<Record<Status, readonly [Tone, string]>> = {
+const SAID: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
   healthy: ['good', 'Healthy'],
   degraded: ['relay', 'Degraded'],
   unhealthy: ['bad', 'Unhealthy'],
@@ -18,11 +18,11 @@ const REASON_CHARS_MAX = 240
 
 export class StatusPanel {
   readonly element: HTMLElement
-  readonly #pill = make('p', { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' }, 'Asking…')
-  readonly #fresh = make('p', { class: 'freshness', id: 'network-freshness' }, 'Asking the edge…')
+  readonly #pill = make('p', { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' }, 'Loading…')
+  readonly #fresh = make('p', { class: 'freshness', id: 'network-freshness' }, 'Loading…')
   readonly #reasons = make('ul', { class: 'reasons' })
   readonly #tiles = make('dl', { class: 'tiles' })
-  #status: Status | undefined
+  #status: HealthStatus | undefined
   #isStale = false
 
   constructor() {
@@ -32,7 +32,7 @@ export class StatusPanel {
       make(
         'div',
         { class: 'panel-head' },
-        make('h2', { id: 'status-title' }, 'How it is'),
+        make('h2', { id: 'status-title' }, 'Status'),
         this.#pill,
         this.#fresh,
       ),
@@ -76,19 +76,15 @@ export class StatusPanel {
       [
         'Median round trip',
         links.medianRttMs === null ? '–' : `${milliseconds(links.medianRttMs)} ms`,
-        links.p95RttMs === null ? 'not measured' : `95 of 100 within ${milliseconds(links.p95RttMs)} ms`,
+        links.p95RttMs === null ? 'not measured' : `p95 ${milliseconds(links.p95RttMs)} ms`,
       ],
       ['Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${window}`],
       [
-        'Arrived',
+        'Delivered',
         traffic.successRate === null ? '–' : `${Math.floor(traffic.successRate * 1_000) / 10} %`,
         `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`,
       ],
-      [
-        'In the DHT',
-        dht === undefined ? '–' : count(dht.records),
-        dht === undefined ? 'not said' : dhtWords(dht),
-      ],
+      ['In the DHT', count(dht.records), dhtWords(dht)],
     ]
     for (const [at, tile] of tiles.entries()) {
       const place = this.#tiles.children[at] ?? this.#tiles.appendChild(newTile())
@@ -100,8 +96,8 @@ export class StatusPanel {
   }
 }
 
-function dhtWords({ gets, found, puts, shards }: NonNullable<NetworkHealth['dht']>): string {
-  if (shards === 0 && gets === 0) return 'nothing is kept'
+function dhtWords({ gets, found, puts, shards }: NetworkHealth['dht']): string {
+  if (shards === 0 && gets === 0) return 'nothing is stored'
   return `${count(gets)} gets, ${count(found)} found; ${count(puts)} puts`
 }
 
@@ -111,12 +107,12 @@ function newTile(): HTMLElement {
 
 function freshWords(freshness: Freshness): string {
   switch (freshness.kind) {
-    case 'asking':
-      return 'Asking the edge…'
+    case 'loading':
+      return 'Loading…'
     case 'fresh':
-      return freshness.live ? 'Live' : 'Updated every few seconds'
+      return `Updated every ${duration(freshness.everyMs)}`
     case 'stale':
-      return `No answer for ${duration(freshness.forMs)}. This is the state of ${clock(new Date(freshness.heardAtMs))}.`
+      return `No answer for ${duration(freshness.forMs)}. This data is from ${clock(new Date(freshness.heardAtMs))}.`
     case 'failed':
       return freshness.failure.words
   }

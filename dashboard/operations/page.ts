@@ -1,14 +1,15 @@
-// The page "Operations": alerts, goals and figures of the whole deployment, for an hour, a day, a month or a year.
+// The page "Operations": alerts, goals and metrics of the whole deployment, for an hour, a day, a month or a year.
 
 import { make, setText } from '../dom.ts'
-import { requestJson } from '../edge/request.ts'
+import { requestTrusted } from '../edge/request.ts'
 import { clock } from '../format.ts'
 import { addressOf, type Page } from '../router.ts'
-import { readFigures } from './figures.ts'
 import { panels } from './panels.ts'
+import type { Metrics } from './values.ts'
 
 const RANGES = ['hour', 'day', 'month', 'year']
-const REFRESH_MS = 15_000
+/** Each point of the charts is at least a minute, and each request wakes the metrics service. */
+const REFRESH_MS = 60_000
 
 export function open(place: HTMLElement): Page {
   const links = RANGES.map((range) =>
@@ -27,7 +28,7 @@ export function open(place: HTMLElement): Page {
   let asking = new AbortController()
 
   async function load(range: string, signal: AbortSignal): Promise<void> {
-    const answer = await requestJson(`network/figures?range=${range}`, readFigures, { signal })
+    const answer = await requestTrusted<Metrics>(`network/metrics?range=${range}`, signal)
     if (signal.aborted) return
     const isLocked = 'failure' in answer && answer.failure.code.startsWith('admin-')
     setText(problem, 'failure' in answer ? answer.failure.words : '')
@@ -41,7 +42,11 @@ export function open(place: HTMLElement): Page {
       setText(state, '')
     }
     state.dataset.range = range
-    if (!isLocked) setTimeout(() => signal.aborted || void load(range, signal), REFRESH_MS)
+    const reload = () => {
+      if (document.hidden) document.addEventListener('visibilitychange', reload, { once: true, signal })
+      else if (!signal.aborted) void load(range, signal)
+    }
+    if (!isLocked) setTimeout(reload, REFRESH_MS)
   }
 
   return {

@@ -9,17 +9,17 @@ import {
   type Alert,
   type Causes,
   delay,
-  type Figures,
   type Goal,
+  type Metrics,
   type Point,
   percent,
   UNKNOWN,
-} from './figures.ts'
+} from './values.ts'
 
 const ENDED_ALERTS_SHOWN = 5
 const CAUSES_SHOWN = 6
 
-type Show = (figures: Figures) => void
+type Show = (metrics: Metrics) => void
 
 export interface Panel {
   readonly element: HTMLElement
@@ -102,19 +102,19 @@ function goalPanel(): Panel {
   }
 }
 
-function goalItem({ name, goal, figure, state, advice, isAlarming }: Goal): HTMLElement {
+function goalItem({ name, goal, value, state, advice, isAlarming }: Goal): HTMLElement {
   if (state === 'unknown')
     return item(name, 'quiet', 'No data', 'Not measured in this time.', `Goal: ${goal}.`)
-  if (state === 'met') return item(name, 'good', 'Met', `${figure}.`, `Goal: ${goal}.`)
-  return item(name, isAlarming ? 'bad' : 'relay', 'Missed', `${figure}.`, `Goal: ${goal}. ${advice}`)
+  if (state === 'met') return item(name, 'good', 'Met', `${value}.`, `Goal: ${goal}.`)
+  return item(name, isAlarming ? 'bad' : 'relay', 'Missed', `${value}.`, `Goal: ${goal}. ${advice}`)
 }
 
 function causePanel(): Panel {
-  const causes = (title: string, of: (figures: Figures) => Causes) => {
+  const causes = (title: string, of: (metrics: Metrics) => Causes) => {
     const { element, fill } = table(title, [title, 'Count'])
-    const show: Show = (figures) =>
+    const show: Show = (metrics) =>
       fill(
-        of(figures)
+        of(metrics)
           .slice(0, CAUSES_SHOWN)
           .map((cause) => [cause.name, count(cause.count)]),
       )
@@ -129,7 +129,7 @@ function causePanel(): Panel {
   const grid = make('div', { class: 'causes' }, ...tables.map(({ element }) => element))
   return {
     element: section('causes', 'Causes', grid),
-    show: (figures) => tables.map(({ show }) => show(figures)),
+    show: (metrics) => tables.map(({ show }) => show(metrics)),
   }
 }
 
@@ -187,7 +187,7 @@ function chartPanel(): Panel {
 }
 
 function regionPanel(): Panel {
-  const { element, fill } = table('Figures by region', [
+  const { element, fill } = table('Metrics by region', [
     'Region',
     'Requests',
     'Failed',

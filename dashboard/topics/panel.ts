@@ -1,18 +1,24 @@
 // The topics of a network, the largest first.
 
+import type { TopicSummary } from '../../protocol/topics/summary.ts'
 import { make, setText } from '../dom.ts'
-import { type Failure, requestJson } from '../edge/request.ts'
+import { type Failure, requestTrusted } from '../edge/request.ts'
 import { count, duration } from '../format.ts'
 import { columnHead, scrollRegion } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { type ListedTopic, readTopicList, type TopicList } from './list.ts'
 
 const SHOWN_MAX = 20
 const NAME_CHARS_MAX = 60
 
+interface TopicList {
+  readonly atMs: number
+  readonly total: number
+  readonly topics: readonly TopicSummary[]
+}
+
 export class TopicsPanel {
   readonly element: HTMLElement
-  readonly #said = make('p', { class: 'empty', role: 'status' }, 'Asking…')
+  readonly #said = make('p', { class: 'empty', role: 'status' }, 'Loading…')
   readonly #rows = make('tbody', { id: 'topic-rows' })
   readonly #table: HTMLElement
 
@@ -34,13 +40,13 @@ export class TopicsPanel {
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
     const path = `network/topics?network=${encodeURIComponent(network)}`
-    const answer = await requestJson(path, readTopicList, { signal })
+    const answer = await requestTrusted<TopicList>(path, signal)
     if (signal.aborted) return
     if ('failure' in answer) this.#failed(answer.failure)
     else this.#show(answer.value)
   }
 
-  #show({ topics, total }: TopicList): void {
+  #show({ atMs, topics, total }: TopicList): void {
     const shown = topics.slice(0, SHOWN_MAX)
     const which =
       total > shown.length ? `The largest ${count(shown.length)} of ${count(total)}.` : 'The largest first.'
@@ -49,7 +55,7 @@ export class TopicsPanel {
       total === 0 ? 'No topic has subscribers.' : `${which} The rate counts what the edge relays.`,
     )
     this.#table.hidden = total === 0
-    this.#rows.replaceChildren(...shown.map(row))
+    this.#rows.replaceChildren(...shown.map((topic) => row(topic, atMs)))
   }
 
   #failed({ words }: Failure): void {
@@ -58,10 +64,10 @@ export class TopicsPanel {
   }
 }
 
-function row(topic: ListedTopic): HTMLTableRowElement {
+function row(topic: TopicSummary, nowMs: number): HTMLTableRowElement {
   const name = make('bdi', {}, sanitize(topic.name, NAME_CHARS_MAX))
   const rate = count(Math.round(topic.messagesPerSecond * 10) / 10)
-  const cells = [count(topic.size), rate, shapeOf(topic), `${duration(topic.ageMs)} ago`]
+  const cells = [count(topic.size), rate, shapeOf(topic), `${duration(nowMs - topic.reportedAtMs)} ago`]
   return make(
     'tr',
     {},
@@ -70,7 +76,7 @@ function row(topic: ListedTopic): HTMLTableRowElement {
   )
 }
 
-function shapeOf({ objects, regions }: ListedTopic): string {
+function shapeOf({ objects, regions }: TopicSummary): string {
   if (objects === 1) return 'One relay'
-  return `Tree of ${count(objects)} relays${regions === 0 ? '' : ` in ${count(regions + 1)} regions`}`
+  return `Tree of ${count(objects)} relays${regions.length === 0 ? '' : ` in ${count(regions.length + 1)} regions`}`
 }

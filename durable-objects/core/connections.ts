@@ -1,5 +1,4 @@
-// The members of a room, each with its socket. A socket's attachment is its member's record. Records are read only when they are needed:
-// to relay one frame in a room of 1,000, the room reads two of them.
+// The members of a room, each with its socket. A socket's attachment holds its member's record, and a note of the room's metrics.
 
 import { isRegion, type Region } from '../../protocol/core/regions.ts'
 import type { Members } from '../../protocol/core/room/machine.ts'
@@ -30,6 +29,7 @@ export class Connections implements Members {
   readonly sockets: LeasedSockets<Connection>
   readonly #ctx: DurableObjectState
   readonly #bySlot = new Map<number, Connection>()
+  readonly #notes = new WeakMap<Member, string>()
 
   /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
   constructor(
@@ -41,8 +41,10 @@ export class Connections implements Members {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, alarm, {
       version: RECORD_VERSION,
-      restore: (record, socket) => {
-        const member = unpackMember(record as Uint8Array)
+      restore: (attachment, socket) => {
+        const [record, note] = attachment as [Uint8Array, string?]
+        const member = unpackMember(record)
+        if (member !== undefined && note !== undefined) this.#notes.set(member, note)
         return member && this.#connect(member, socket)
       },
       beforeClose,
@@ -109,7 +111,7 @@ export class Connections implements Members {
       region: newcomer.headers.get(REGION_HEADER) || undefined,
       leaseId: toBase64url(member.session),
     }
-    this.sockets.add(newcomer, connection, tags, packMember(member))
+    this.sockets.add(newcomer, connection, tags, [packMember(member)])
     return connection
   }
 
@@ -121,7 +123,18 @@ export class Connections implements Members {
   save(connection: Connection): void {
     connection.stale = false
     connection.record = packMember(connection.member, connection.record)
-    this.sockets.save(connection.socket, connection.record)
+    this.sockets.save(connection.socket, [connection.record, this.noteOf(connection.member)])
+  }
+
+  noteOf(member: Member): string | undefined {
+    return this.#notes.get(member)
+  }
+
+  saveNote(member: Member, note: string): void {
+    const connection = this.connectionOf(member)
+    if (connection?.member !== member) return
+    this.#notes.set(member, note)
+    this.save(connection)
   }
 
   #atSlot(slot: number): Connection | undefined {

@@ -59,6 +59,9 @@ export interface ObservedRoom extends ConnectedObject {
   members(): Iterable<Member>
   /** Empty if the platform did not say where the member is. */
   regionOf(member: Member): Region | ''
+  /** Returns the member's note, also just after it has left. A member has one note. It survives hibernation, and holds the room's metrics. */
+  noteOf(member: Member): string | undefined
+  saveNote(member: Member, note: string): void
   /** Undefined on an open edge. */
   leaseOf(member: Member): Lease | undefined
 }

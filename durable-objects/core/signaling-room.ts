@@ -74,6 +74,8 @@ export class SignalingRoom extends SocketObject<Settings> {
       },
       members: () => connections.all(),
       regionOf: (member: Member) => connections.regionOf(member),
+      noteOf: (member: Member) => connections.noteOf(member),
+      saveNote: (member: Member, note: string) => connections.saveNote(member, note),
       leaseOf: (member: Member) => {
         this.#catchUp()
         return this.sockets.leases.get(toBase64url(member.session))

@@ -2,23 +2,17 @@
 // parent shard, and sets its alarm. The platform sends answers only after the writes before them are on the disk.
 
 import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
-import { registryObjectName } from '../../protocol/core/registries.ts'
-import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
 import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
 import { SHARD_SWEEP_PAGES } from '../../protocol/dht/shard/limits.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
-import {
-  registryOfShard,
-  type ShardGauges,
-  ShardMonitor,
-  type ShardSummary,
-} from '../../protocol/dht/shard/monitor.ts'
+import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup } from '../../protocol/dht/shard/types.ts'
 import { type ShardPlace, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
@@ -28,9 +22,7 @@ interface Relative {
   childSplit(prefixes: readonly string[]): Promise<void>
 }
 
-interface Settings extends ShardSettings, ReportSettings {
-  /** Absent in deployments without network statistics. */
-  readonly REGISTRIES?: { getByName(name: string): { reportShard(summary: ShardSummary): Promise<void> } }
+interface Settings extends ShardSettings, MetricsEnv {
   readonly SHARDS: { getByName(name: string): Relative }
 }
 
@@ -44,6 +36,7 @@ export class DhtShard extends EdgeObject<Settings> {
   readonly #alarm: Alarm
   #made: ShardMachine<Answer, ChildAnswer> | undefined
   readonly #admissions: Admissions
+  readonly #reporter: MetricsReporter
   #monitor: ShardMonitor | undefined
   #asked = 0
   #storeFailures = 0
@@ -56,7 +49,11 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#place = shardPlaceOf(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
     this.#alarm = new Alarm(ctx, this.#store.exists)
-    const { network = '' } = this.#place ?? {}
+    const { network = '', region = '', prefix = '' } = this.#place ?? {}
+    const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
+    this.#reporter = new MetricsReporter(env, source, () =>
+      (this.#monitor as ShardMonitor).report(this.#machine.gauges(), region !== ''),
+    )
     this.#admissions = new Admissions({ ctx, env, network, close: () => {} })
   }
 
@@ -94,11 +91,6 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  /** Called by the registry after it restarted. */
-  gauges(): ShardGauges {
-    return this.#machine.gauges()
-  }
-
   /** For the health route and tests. It writes nothing, so that probing creates no shard. */
   probe() {
     const counts = { asked: this.#asked, storeFailures: this.#storeFailures }
@@ -109,7 +101,7 @@ export class DhtShard extends EdgeObject<Settings> {
     if (this.#place === undefined) throw new TypeError('the name of this object is not a shard name')
     if (this.#made === undefined) {
       this.#made = new ShardMachine(this.#place.prefix, this.#store, this.#config, Math.random)
-      this.#monitor = new ShardMonitor(reportEveryMs(this.env), this.#made, Date.now())
+      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#made, Date.now())
     }
     return this.#made
   }
@@ -118,7 +110,7 @@ export class DhtShard extends EdgeObject<Settings> {
     const machine = this.#machine
     for (const effect of machine.receive(input, Date.now())) this.#perform(effect)
     this.#alarm.noLaterThan(machine.wakeAtMs)
-    this.#report(machine)
+    if (this.#monitor?.takeDue(machine, Date.now())) this.#reporter.changed()
   }
 
   #answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
@@ -127,17 +119,6 @@ export class DhtShard extends EdgeObject<Settings> {
       const writer = answer.kind === 'refused' ? writerOf(requests[at]) : undefined
       if (writer !== undefined && answer.kind === 'refused') this.#admissions.dropped(writer, answer.reason)
     }
-  }
-
-  /** Does not wait for the registry. The next report replaces a lost one. */
-  #report(machine: ShardMachine<Answer, ChildAnswer>): void {
-    const nowMs = Date.now()
-    const { REGISTRIES } = this.env
-    if (this.#place === undefined || REGISTRIES === undefined || !this.#monitor?.tells(machine, nowMs)) return
-    const registry = registryObjectName(this.#place.network, registryOfShard(this.#place.prefix))
-    const summary = this.#monitor.summary(this.#place, machine.gauges(), nowMs)
-    const sent = REGISTRIES.getByName(registry).reportShard(summary)
-    this.ctx.waitUntil(sent.catch(() => {}))
   }
 
   #perform(effect: ShardEffect<Answer, ChildAnswer>): void {

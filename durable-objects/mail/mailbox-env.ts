@@ -3,14 +3,12 @@
 import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
 import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
+import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import type { MailboxNamespace } from './mailbox-expiry.ts'
-import type { RegistryNamespace } from './registry-notifier.ts'
 
-export interface MailboxEnv extends MailboxSettings, PassSecrets, SocketSettings {
+export interface MailboxEnv extends MailboxSettings, MetricsEnv, PassSecrets, SocketSettings {
   readonly MAILBOXES: MailboxNamespace
-  /** Absent in deployments without network statistics. */
-  readonly REGISTRIES?: RegistryNamespace
 }
 
 export const configOf = memoized(Object.keys(MAILBOX_SETTINGS) as (keyof MailboxSettings)[], mailboxConfig)

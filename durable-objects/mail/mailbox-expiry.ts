@@ -1,10 +1,10 @@
-// Decides when a mailbox is abandoned, so that its storage and its registry entry can be deleted.
+// Decides when a mailbox is abandoned, so that its storage and its metrics can be deleted.
 
 import { MAILBOX_ABANDONED_MS, MAILBOX_VISIT_PRECISION_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
 import type { Alarm } from '../core/alarm.ts'
+import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import { storedDevices } from './device-store.ts'
-import type { RegistryNotifier } from './registry-notifier.ts'
 
 export interface MailboxNamespace {
   getByName(name: string): { opened(): Promise<boolean> }
@@ -16,18 +16,13 @@ export class MailboxExpiry {
   readonly #ctx: DurableObjectState
   readonly #alarm: Alarm
   readonly #mailboxes: MailboxNamespace
-  readonly #notifier: RegistryNotifier | undefined
+  readonly #reporter: MetricsReporter
 
-  constructor(
-    ctx: DurableObjectState,
-    alarm: Alarm,
-    mailboxes: MailboxNamespace,
-    notifier: RegistryNotifier | undefined,
-  ) {
+  constructor(ctx: DurableObjectState, alarm: Alarm, mailboxes: MailboxNamespace, reporter: MetricsReporter) {
     this.#ctx = ctx
     this.#alarm = alarm
     this.#mailboxes = mailboxes
-    this.#notifier = notifier
+    this.#reporter = reporter
   }
 
   /** Notes a visit of the owner. Returns the time from which the mailbox counts as abandoned. */
@@ -47,19 +42,19 @@ export class MailboxExpiry {
     if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
     // No put may be confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
-      if (await this.#unregister().catch(() => false)) await erase()
+      const isReleased = async () => !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
+      if (await isReleased().catch(() => false)) await erase()
       else this.#alarm.noLaterThan(Date.now() + MAILBOX_VISIT_PRECISION_MS)
     })
   }
 
-  /** The first device's mailbox has the device list and the registry entry. Returns false while other devices need them. */
-  async #unregister(): Promise<boolean> {
+  /** The first device's mailbox has the device list. Returns true while other devices need it. */
+  async #isNeeded(): Promise<boolean> {
     const place = placeOf(this.#ctx.id.name)
-    if (place === undefined || this.#ctx.id.name !== mailboxObjectName(place.network, place.id)) return true
+    if (place === undefined || this.#ctx.id.name !== mailboxObjectName(place.network, place.id)) return false
     for (let slot = 1; slot < storedDevices(this.#ctx.storage).length; slot++)
       if (await this.#mailboxes.getByName(mailboxObjectName(place.network, place.id, slot)).opened())
-        return false
-    await this.#notifier?.unregister()
-    return true
+        return true
+    return false
   }
 }

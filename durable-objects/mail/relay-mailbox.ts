@@ -18,12 +18,12 @@ import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import { mailboxGauges } from '../../protocol/mail/mailbox/counters.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'
 import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { type MailboxPlace, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
-import type { MailReport } from '../../protocol/mail/mailbox/registry-report.ts'
 import type {
   AccessRules,
   MailboxInput,
@@ -34,6 +34,7 @@ import type {
 import { HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
+import { MetricsReporter } from '../core/metrics-reporter.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
 import { BAD_REQUEST, BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
@@ -42,7 +43,6 @@ import { configOf, type MailboxEnv } from './mailbox-env.ts'
 import { MailboxExpiry } from './mailbox-expiry.ts'
 import { PrekeyDraws } from './prekey-draws.ts'
 import { ProofVerifier } from './proof-verifier.ts'
-import { RegistryNotifier } from './registry-notifier.ts'
 import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
 /** The attachment of the owner's socket. */
@@ -79,11 +79,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #proofs: ProofVerifier
   readonly #prekeys: PrekeyDraws
   readonly #renewal: PassRenewal
-  readonly #notifier: RegistryNotifier | undefined
+  readonly #reporter: MetricsReporter
   readonly #drops = new DropCounts()
   #made: MailboxMachine<Answer> | undefined
   #verifying = 0
   #storeFailures = 0
+  #reportedEvents = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
@@ -98,9 +99,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     })
     this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
     this.#renewal = new PassRenewal(env)
-    if (this.#place !== undefined && env.REGISTRIES !== undefined)
-      this.#notifier = new RegistryNotifier(env.REGISTRIES, this.#place)
-    this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#notifier)
+    const source = { kind: 'mailbox', network: this.#place?.network ?? '', name: ctx.id.name ?? '' } as const
+    this.#reporter = new MetricsReporter(env, source, () => ({ gauges: this.#gauges() }))
+    this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#reporter)
     this.#proofs = new ProofVerifier(env, this.#place?.id ?? new Uint8Array(SIZES.hash))
   }
 
@@ -176,7 +177,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       .finally(() => this.#verifying--)
     if (typeof proven === 'string') {
       this.#machine.tally.noteRefused(proven)
-      this.#notifyRegistry()
+      this.#reportChanges()
       return refused(proven)
     }
     const { priority, ttlS, envelope } = request
@@ -191,7 +192,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   page(cursor: Uint8Array | undefined, limit: number): Page | undefined {
     if (this.#owner.opened) this.#expiry.postpone()
     const page = this.#machine.page(cursor, limit, Date.now())
-    this.#notifyRegistry()
+    this.#reportChanges()
     return page
   }
 
@@ -232,15 +233,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   deletePrekeys(): void {
     this.#owner.deletePrekeys()
     this.tellFeatures(MAILBOX_EVENT.deviceReplaced)
-  }
-
-  /** Called by the registry. Undefined if the mailbox was never opened. */
-  figures(): MailReport | undefined {
-    if (!this.#owner.opened) return undefined
-    const { tally } = this.#machine
-    const { oldestHour = null, ...gauges } = this.#machine.stats(Date.now())
-    this.#notifier?.asked(tally.events)
-    return { counts: tally.all(), gauges: { ...gauges, oldestHour } }
   }
 
   /** Called by the health route and by tests. Writes nothing. */
@@ -306,19 +298,28 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
-    this.#notifyRegistry()
+    // A connected owner soon acknowledges what it is sent, and one report then covers all of that.
+    const awaitsAck = (input.kind === 'puts' || input.kind === 'hello') && this.sockets.all.size > 0
+    if (!awaitsAck) this.#reportChanges()
     return taken
   }
 
-  #notifyRegistry(): void {
-    if (this.#owner.opened) this.#notifier?.noted(this.#machine.tally.events)
+  #reportChanges(): void {
+    const { events } = this.#machine.tally
+    if (events !== this.#reportedEvents) this.#reporter.changed()
+    this.#reportedEvents = events
+  }
+
+  #gauges() {
+    if (!this.#owner.opened) return undefined
+    return mailboxGauges(this.#machine.tally.all(), this.#machine.stats(Date.now()))
   }
 
   #open(): void {
     this.#expiry.postpone()
     if (this.#owner.opened) return
     this.#owner.open()
-    this.#notifier?.say()
+    this.#reporter.changed()
   }
 }
 

@@ -1,34 +1,39 @@
-// The table of direct attempts, in the registry of the deployment. It has a row for each pair of providers and NAT types.
+// Stores the votes about direct attempts (protocol/network/attempts.ts), with one row for each pair of providers and NAT types.
 
-import {
-  type Attempt,
-  hopelessUntilMs,
-  pairOf,
-  type Vote,
-  withVote,
-} from '../../protocol/network/attempts.ts'
+import { desc, eq, gt, notInArray } from 'drizzle-orm'
+import { type Attempt, hopelessUntilMs, pairOf, withVote } from '../../protocol/network/attempts.ts'
 import { ATTEMPT_PAIRS_MAX } from '../../protocol/network/limits.ts'
+import type { Tables } from '../core/tables.ts'
+import { attempts } from './schema.ts'
 
-const TABLE = `CREATE TABLE IF NOT EXISTS attempts (
-  pair TEXT PRIMARY KEY NOT NULL, reported_at_ms INTEGER NOT NULL, hopeless_until_ms INTEGER NOT NULL, votes TEXT NOT NULL)`
-const READ = 'SELECT votes FROM attempts WHERE pair = ?'
-const WRITE = 'INSERT OR REPLACE INTO attempts VALUES (?, ?, ?, ?)'
-const PRUNE =
-  'DELETE FROM attempts WHERE pair IN (SELECT pair FROM attempts ORDER BY reported_at_ms DESC LIMIT -1 OFFSET ?)'
-const HOPELESS = 'SELECT pair FROM attempts WHERE hopeless_until_ms > ?'
-
-/** Stores the attempts. Returns all pairs that are hopeless now. */
-export function recordAttempts(sql: SqlStorage, attempts: readonly Attempt[], nowMs: number): string[] {
-  sql.exec(TABLE)
-  for (const [pair, ofPair] of Map.groupBy(attempts, pairOf)) {
-    const [row] = sql.exec<{ votes: string }>(READ, pair).toArray()
-    let votes: readonly Vote[] = JSON.parse(row?.votes ?? '[]')
+/** Stores the reported attempts, and returns all pairs that are hopeless now. */
+export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): string[] {
+  const db = tables.write()
+  for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {
+    let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
     for (const attempt of ofPair) votes = withVote(votes, attempt, nowMs)
-    sql.exec(WRITE, pair, nowMs, Math.round(hopelessUntilMs(votes, nowMs)), JSON.stringify(votes))
+    const set = {
+      reportedAtMs: nowMs,
+      hopelessUntilMs: Math.round(hopelessUntilMs(votes, nowMs)) || null,
+      votes,
+    }
+    db.insert(attempts)
+      .values({ pair, ...set })
+      .onConflictDoUpdate({ target: attempts.pair, set })
+      .run()
   }
-  if (attempts.length > 0) sql.exec(PRUNE, ATTEMPT_PAIRS_MAX)
-  return sql
-    .exec<{ pair: string }>(HOPELESS, nowMs)
-    .toArray()
-    .map(({ pair }) => pair)
+  const hopeless = db
+    .select({ pair: attempts.pair })
+    .from(attempts)
+    .where(gt(attempts.hopelessUntilMs, nowMs))
+  return hopeless.all().map(({ pair }) => pair)
+}
+
+/** Keeps only the most recently reported pairs. This scans the table, so it runs once an hour. */
+export function pruneAttempts(tables: Tables): void {
+  const db = tables.write()
+  const newest = db.select({ pair: attempts.pair }).from(attempts).orderBy(desc(attempts.reportedAtMs))
+  db.delete(attempts)
+    .where(notInArray(attempts.pair, newest.limit(ATTEMPT_PAIRS_MAX)))
+    .run()
 }

@@ -1,4 +1,3 @@
-// The Durable Object classes of topics.
+// The Durable Object class of topics.
 
-export { TopicRegistry } from './topic-registry.ts'
 export { TopicRelay } from './topic-relay.ts'

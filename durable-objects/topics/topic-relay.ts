@@ -5,7 +5,6 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/crypto/admission/keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
 import { type Given, readSettings } from '../../protocol/core/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -37,6 +36,7 @@ import type {
   Newcomer as TreeNewcomer,
 } from '../../protocol/topics/relay/types.ts'
 import { Alarm } from '../core/alarm.ts'
+import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
 import {
   type Answer,
@@ -48,12 +48,10 @@ import {
 } from '../core/sockets.ts'
 import { rejectIfLate } from '../core/timeout.ts'
 import { sendTo } from '../core/websocket.ts'
-import type { TopicRegistry } from './topic-registry.ts'
 import { TopicReporter } from './topic-reporter.ts'
 
-interface Settings extends Given<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, ReportSettings {
+interface Settings extends Given<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
-  readonly TOPIC_REGISTRIES: DurableObjectNamespace<TopicRegistry>
 }
 
 interface RelayStub {
@@ -107,8 +105,7 @@ export class TopicRelay extends SocketObject<Settings> {
       stored,
     })
     this.#signatures = new TopicSignatures(subtle, suite, topic)
-    this.#reporter =
-      node === ROOT ? new TopicReporter(env.TOPIC_REGISTRIES, topic, reportEveryMs(env)) : undefined
+    this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 
   /** Answers GET /health. */

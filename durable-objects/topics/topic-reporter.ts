@@ -1,44 +1,50 @@
-// Reports a topic to the registry of its network. Only the root does, and only when an event has woken it anyway.
+// Reports a topic to the metrics service. Only the root does, and only when an event has woken it anyway.
 
 import type { TopicAddress } from '../../protocol/topics/address.ts'
 import type { Relay } from '../../protocol/topics/relay/machine.ts'
 import { hasDrifted } from '../../protocol/topics/relay/tree.ts'
-import type { TopicRegistry } from './topic-registry.ts'
+import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 
 /** A rate is measured over this time at least, which is also how long an idle object stays awake. */
 const WINDOW_MIN_MS = 10_000
 
 export class TopicReporter {
-  readonly #registries: DurableObjectNamespace<TopicRegistry>
+  readonly #reporter: MetricsReporter
   readonly #topic: TopicAddress
-  readonly #everyMs: number
-  #last: { readonly atMs: number; readonly size: number; readonly objects: number } | undefined
+  #last: TopicSummary | undefined
   /** The start of the time over which the rate is measured. */
   #window = { atMs: Date.now(), messages: 0 }
 
-  constructor(registries: DurableObjectNamespace<TopicRegistry>, topic: TopicAddress, everyMs: number) {
-    this.#registries = registries
+  constructor(env: MetricsEnv, topic: TopicAddress) {
     this.#topic = topic
-    this.#everyMs = everyMs
+    const source = { kind: 'topic', network: topic.network, name: `${topic.tag}/${topic.name}` } as const
+    this.#reporter = new MetricsReporter(env, source, () => {
+      const size = this.#last?.size
+      return { gauges: size ? { size } : undefined, detail: this.#last, lifetimeMs: TOPIC_LISTED_MS }
+    })
   }
 
-  /** Reports once in each period, after waking, and at each change of shape or a tenth of the size. No later event may come to tell it. */
+  /** Reports once in each period, after waking, and when the tree changes its shape or a tenth of its size. */
   observe({ tree, messages }: Relay<WebSocket>, nowMs: number): void {
-    const { size, objects } = tree
+    const { size, objects, regions } = tree
+    const { everyMs } = this.#reporter
     const last = this.#last
-    const isCurrent =
-      last?.objects === objects && !hasDrifted(size, last.size) && nowMs - last.atMs < this.#everyMs
-    if (this.#everyMs === 0 || isCurrent) return
-    this.#last = { atMs: nowMs, size, objects }
-    const [passedMs, leastMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, this.#everyMs)]
+    if (last?.objects === objects && !hasDrifted(size, last.size) && nowMs - last.reportedAtMs < everyMs)
+      return
+    const [passedMs, leastMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
     const messagesPerSecond = ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, leastMs)
     if (passedMs >= leastMs) this.#window = { atMs: nowMs, messages }
-    const { network, name, tag } = this.#topic
-    const summary = { name, hasPassword: tag !== '', size, messagesPerSecond, objects, regions: tree.regions }
-    // A report that is lost is replaced by the next one.
-    this.#registries
-      .getByName(network)
-      .report(`${tag}/${name}`, { ...summary, reportedAtMs: nowMs })
-      .catch(() => {})
+    const { name, tag } = this.#topic
+    this.#last = {
+      name,
+      hasPassword: tag !== '',
+      size,
+      messagesPerSecond,
+      objects,
+      regions,
+      reportedAtMs: nowMs,
+    }
+    this.#reporter.changed()
   }
 }

@@ -1,19 +1,17 @@
-// How often clients, rooms and shards report how they do. A deployment sets it as REPORT_EVERY_MS.
+// How often clients, rooms and shards report their metrics. A deployment sets it as REPORT_EVERY_MS.
 
 import { integer } from './settings/setting-types.ts'
 
 /**
- * A client reports this often, and a room or shard at most this often. In a room of eight, reports are then a twelfth of the messages that
- * presence checks are. 0: no reports.
+ * Clients report their links this often, and rooms their counts. Changes of a room's members do not wait for it. At this period, reports of
+ * clients cost one object request per user-hour, and reports of rooms two.
  */
-export const REPORT_EVERY_MS = 60_000
+export const REPORT_EVERY_MS = 180_000
 /** Shorter periods than this are raised to it. */
 export const REPORT_EVERY_MIN_MS = 200
-/** A room or shard that has just woken waits this long, because it may have reported just before it fell asleep. */
-export const REPORT_AFTER_WAKING_MS = 10_000
 
 export const REPORT_SETTING = integer(
-  'how often clients report their links, in ms. 0: never, and there are no statistics of networks',
+  'how often clients report their links, in ms. 0 turns all metrics of networks off',
   { otherwise: REPORT_EVERY_MS, least: 0, most: 3_600_000 },
 )
 

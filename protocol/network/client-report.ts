@@ -2,7 +2,7 @@
 // last report. It travels as a message to the feature `network` of the room. README.md says when it is sent.
 
 import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
-import { CLIENT_COUNTS, type ClientCounts } from './figures/client-counts.ts'
+import { CLIENT_COUNTS, type ClientCounts } from './client-counts.ts'
 import { REPORT_LINKS_MAX, REPORT_RTT_MAX_MS } from './limits.ts'
 
 /** A link as one end sees it. */

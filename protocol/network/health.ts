@@ -1,226 +1,174 @@
-// Judges the health of a network from the data of all its registries. All rules are here. Each gives a sentence for people.
+// Turns the metrics of one network into the answers of /network/health and /network/queue/stats, and judges its health.
 
-import { countOf, type PeerSketch, SketchMaker } from './cardinality-sketch.ts'
-import { type HistoryPoint, NO_GAUGES, stepMs, windowMs } from './history.ts'
-import { addRoundTrips, roundTripAt } from './latency-histogram.ts'
-import {
-  RTT_MEDIAN_HEALTHY_MS,
-  RTT_P95_HEALTHY_MS,
-  SUCCESS_DEGRADED,
-  SUCCESS_HEALTHY,
-  SUCCESS_MESSAGES_MIN,
-} from './limits.ts'
-import { addLinks, type LinkSums, NO_LINKS, type RegistryView } from './room-aggregate.ts'
-import { regionName } from './room-summary.ts'
-import { addDht, type DhtView, NO_DHT } from './shard-statistics.ts'
-import { addTraffic, NO_TRAFFIC, sumOfCounts, type TrafficCounts } from './traffic-counts.ts'
+import { addMetric, type Metrics, sumMetrics } from '../core/metrics.ts'
+import { PRIORITIES, type Priority } from '../core/priority-queue.ts'
+import { MAIL_REFUSAL, type MailRefusal } from '../mail/frame-types.ts'
+import { HOUR_MS, MINUTE_MS, roomLifetimeMs, spanOfReportsMs } from './limits.ts'
+import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
+import { distinctPeers, type ReportedRoom } from './topology.ts'
 
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof STATUSES)[number]
 
-export interface HealthPoint {
+/** Health is judged by the counts of this many periods, but of at least two minutes and at most an hour. */
+const WINDOW_PERIODS = 5
+/** The lowest shares of delivered messages in a healthy and in a degraded network. */
+const SUCCESS_HEALTHY = 0.95
+const SUCCESS_DEGRADED = 0.8
+/** With fewer messages than this, the success rate is not judged. */
+const SUCCESS_MESSAGES_MIN = 20
+/** The highest median and p95 round trip of a healthy network. The median allows for a continent, or for one relay. */
+const RTT_MEDIAN_HEALTHY_MS = 300
+const RTT_P95_HEALTHY_MS = 1_500
+const REFUSALS_SHOWN = 12
+
+/** One minute of a network's history. `gauges` is the sum of its rooms, and is null if no room reported in that minute. */
+export interface Minute {
   readonly atMs: number
-  readonly peers: number
-  readonly rooms: number
-  readonly messages: number
-  readonly bytes: number
-  readonly refused: number
-  readonly direct: number
-  readonly relay: number
-  readonly medianRttMs: number | null
+  readonly counts: Metrics
+  readonly gauges: Metrics | null
 }
 
-export interface NetworkHealth {
-  readonly status: HealthStatus
-  readonly reasons: readonly string[]
-  readonly peers: number
-  readonly rooms: number
-  readonly links: {
-    readonly direct: number
-    readonly relay: number
-    readonly oneSided: number
-    readonly medianRttMs: number | null
-    readonly p95RttMs: number | null
+/** What the metrics service has stored about a network. The sums of sources count those sources as `sources`. */
+export interface NetworkMetrics {
+  readonly rooms: Iterable<ReportedRoom>
+  readonly roomSum: Metrics
+  readonly mailboxSum: Metrics
+  readonly shardSum: Metrics
+  /** The last hour, the oldest first. */
+  readonly minutes: readonly Minute[]
+}
+
+export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
+  ReturnType<typeof trafficOf> &
+  ReturnType<typeof linksOf>
+export type NetworkHealth = ReturnType<typeof healthOf>
+export type QueueStats = ReturnType<typeof queueStatsOf>
+
+export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number) {
+  const { roomSum, mailboxSum, shardSum, minutes } = network
+  const windowMs = Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
+  const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
+  const counts = sumMetrics(recent.map((minute) => minute.counts))
+  const { regions, unlisted } = distinctPeers(network.rooms)
+  const peers = regions.size + unlisted
+  const peersByRegion: Metrics = {}
+  for (const region of regions.values()) addMetric(peersByRegion, region)
+  addMetric(peersByRegion, 'unknown', unlisted)
+  const { sources: rooms = 0, size: members = 0, oneSided = 0 } = roomSum
+  const links = { ...linksOf(roomSum), oneSided, p95RttMs: percentileOf(roomSum, 'linkRtt', 0.95).ms }
+  const deliveries = { delivered: countOf(counts, 'delivered'), failed: countOf(counts, 'undelivered') }
+  const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
+  const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
+  const { dropped = 0, dhtGets: gets = 0, dhtFound: found = 0, dhtPuts: puts = 0 } = counts
+  const top = (kind: string) => Object.fromEntries(countsOf(counts, kind).slice(0, REFUSALS_SHOWN))
+  return {
+    atMs: nowMs,
+    partial: unlisted > 0,
+    ...judge({ hasReports, ...deliveries, ...links }),
+    peers,
+    rooms,
+    links,
+    traffic: { windowMs, ...trafficOf(counts), dropped, successRate: successRate(deliveries) },
+    regions: peersByRegion,
+    refusals: top('refused'),
+    dht: { shards, splits, records, bytes, behind: 0, gets, found, puts, refusals: top('dhtRefused') },
+    mail: {
+      mailboxes: countOf(mailboxSum, 'sources'),
+      behind: 0,
+      messages: countOf(mailboxSum, 'depth'),
+      bytes: countOf(mailboxSum, 'bytes'),
+      partial: false,
+    },
+    history: historyOf(minutes, members === 0 ? 1 : peers / members, everyMs, nowMs),
   }
-  readonly traffic: {
-    readonly windowMs: number
-    readonly messages: number
-    readonly bytes: number
-    readonly refused: number
-    readonly dropped: number
-    readonly successRate: number | null
+}
+
+const linksOf = (gauges: Metrics) => ({
+  direct: countOf(gauges, 'links', 'direct'),
+  relay: countOf(gauges, 'links', 'relay'),
+  medianRttMs: percentileOf(gauges, 'linkRtt', 0.5).ms,
+})
+
+function trafficOf(counts: Metrics, divisor = 1) {
+  const count = (kind: string) => Math.round(countOf(counts, kind) / divisor)
+  return { messages: count('messages'), bytes: count('bytes'), refused: count('refused') }
+}
+
+/**
+ * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over
+ * that time. The stored gauges count members, and today's `peersPerMember` converts them to distinct peers.
+ */
+function historyOf(minutes: readonly Minute[], peersPerMember: number, everyMs: number, nowMs: number) {
+  const sampled = minutes.filter(({ gauges }) => gauges !== null)
+  const spanMs = spanOfReportsMs(everyMs)
+  const points: HistoryPoint[] = []
+  for (let atMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY; atMs <= nowMs; atMs += MINUTE_MS) {
+    const isWithin = (ms: number) => (minute: Minute) => minute.atMs <= atMs && minute.atMs > atMs - ms
+    const gauges = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
+    const counts = sumMetrics(minutes.filter(isWithin(spanMs)).map((minute) => minute.counts))
+    const { size = 0, sources: rooms = 0 } = gauges
+    const peers = Math.round(size * peersPerMember)
+    points.push({ atMs, peers, rooms, ...trafficOf(counts, spanMs / MINUTE_MS), ...linksOf(gauges) })
   }
-  readonly regions: Readonly<Record<string, number>>
-  readonly refusals: Readonly<Record<string, number>>
-  /** The data in the shards, and the requests to them in the window of `traffic`. */
-  readonly dht: {
-    readonly shards: number
-    readonly splits: number
-    readonly records: number
-    readonly bytes: number
-    readonly behind: number
-    readonly gets: number
-    readonly found: number
-    readonly puts: number
-    readonly refusals: Readonly<Record<string, number>>
-  }
-  readonly history: readonly HealthPoint[]
+  return points
 }
 
 export interface Evidence {
-  /** True if a room reported within the window. */
-  readonly told: boolean
+  readonly hasReports: boolean
   readonly delivered: number
   readonly failed: number
   readonly medianRttMs: number | null
   readonly p95RttMs: number | null
 }
 
+/** Returns the status of a network, with the reasons for it as sentences. */
 export function judge(evidence: Evidence): { readonly status: HealthStatus; readonly reasons: string[] } {
-  const { told, delivered, failed, medianRttMs, p95RttMs } = evidence
-  if (!told) return { status: 'unknown', reasons: ['No room has reported lately.'] }
-  const reasons: string[] = []
+  const { hasReports, delivered, failed, medianRttMs, p95RttMs } = evidence
+  if (!hasReports) return { status: 'unknown', reasons: ['No room has reported recently.'] }
   const success = successRate(evidence)
-  const sent = Math.round(delivered + failed)
-  let status: HealthStatus = 'healthy'
-  if (success === null) {
-    reasons.push(`Too few messages were reported to judge by: ${sent}.`)
-  } else {
-    if (success < SUCCESS_HEALTHY) status = success < SUCCESS_DEGRADED ? 'unhealthy' : 'degraded'
-    reasons.push(`${percent(success)} of ${sent} messages that peers reported were delivered.`)
-  }
-  if (medianRttMs === null || p95RttMs === null) {
-    reasons.push('No link reported how long its round trip takes.')
-    return { status, reasons }
-  }
-  const slow = medianRttMs > RTT_MEDIAN_HEALTHY_MS || p95RttMs > RTT_P95_HEALTHY_MS
-  if (slow && status === 'healthy') status = 'degraded'
-  const spread = `half of the links answer within ${medianRttMs} ms, 95 % within ${p95RttMs} ms`
-  const bounds = `${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms`
-  reasons.push(slow ? `Links are slow: ${spread}, where ${bounds} are well.` : `Links are quick: ${spread}.`)
-  return { status, reasons }
-}
-
-/** Returns null if there are too few messages to judge by. */
-export function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
-  const sent = delivered + failed
-  return sent < SUCCESS_MESSAGES_MIN ? null : delivered / sent
-}
-
-/** Rounds down, so that only complete success reads 100 %. */
-const percent = (share: number) => `${Math.floor(share * 1_000) / 10} %`
-
-/** `missing`: the number of registries that did not answer, and of those that were asked. */
-export function healthOf(
-  views: readonly RegistryView[],
-  everyMs: number,
-  missing: { readonly registries: number; readonly of: number } = { registries: 0, of: views.length },
-): NetworkHealth {
-  const sketch = new SketchMaker()
-  let links: LinkSums = NO_LINKS
-  let counts: TrafficCounts = NO_TRAFFIC
-  for (const view of views) {
-    sketch.addAll(view.sketch)
-    links = addLinks(links, view.links)
-    counts = addTraffic(counts, view.counts)
-  }
-  const sum = (of: (view: RegistryView) => number) => views.reduce((all, view) => all + of(view), 0)
-  const [members, named] = [sum((view) => view.members), sum((view) => view.named)]
-  const { peers, regions } = peersOf(sketch.done(), members, named)
-  const medianRttMs = roundTripAt(links.roundTrips, 0.5)
-  const p95RttMs = roundTripAt(links.roundTrips, 0.95)
-  const told = views.some(({ toldAtMs }) => toldAtMs !== null)
-  const { status, reasons } = judge({ told, ...counts, medianRttMs, p95RttMs })
-  if (missing.registries > 0)
-    reasons.push(
-      `${missing.registries} of ${missing.of} registries did not answer: what they know is missing here.`,
-    )
-  const { direct, relay, oneSided } = links
+  const isSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS || (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
+  const isDegraded = isSlow || (success ?? 1) < SUCCESS_HEALTHY
+  const targets = isSlow ? ` (targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms)` : ''
+  const reasons = [
+    success === null
+      ? `Peers reported ${delivered + failed} messages, too few to judge the delivery rate.`
+      : // Rounded down, so that only complete success reads 100 %.
+        `${Math.floor(success * 1_000) / 10} % of the ${delivered + failed} messages that peers reported were delivered.`,
+    medianRttMs === null
+      ? 'No link has reported its round-trip time.'
+      : `Links are ${isSlow ? 'slow' : 'fast'}: median ${medianRttMs} ms, p95 ${p95RttMs} ms${targets}.`,
+  ]
   return {
-    status,
+    status: (success ?? 1) < SUCCESS_DEGRADED ? 'unhealthy' : isDegraded ? 'degraded' : 'healthy',
     reasons,
-    peers,
-    rooms: sum((view) => view.rooms),
-    links: { direct, relay, oneSided, medianRttMs, p95RttMs },
-    traffic: {
-      windowMs: windowMs(everyMs),
-      messages: Math.round(counts.messages),
-      bytes: Math.round(counts.bytes),
-      refused: Math.round(sumOfCounts(counts.refused)),
-      dropped: Math.round(counts.dropped),
-      successRate: successRate(counts),
-    },
-    regions,
-    refusals: topRefusals(counts.refused),
-    dht: dhtOf(views),
-    history: mergeHistories(
-      views.map(({ history }) => history),
-      everyMs,
-      members === 0 ? 1 : peers / members,
-    ),
   }
 }
 
-function dhtOf(views: readonly RegistryView[]): NetworkHealth['dht'] {
-  const sum = views.reduce<DhtView>((all, { dht }) => (dht === undefined ? all : addDht(all, dht)), NO_DHT)
-  const { counts, ...gauges } = sum
-  const { gets, found, puts, refused } = counts
-  return { ...gauges, gets, found, puts, refusals: topRefusals(refused) }
+function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
+  return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
 
-/** Estimates the distinct peers and their regions. Members that no summary names are counted in proportion. */
-function peersOf(sketch: PeerSketch, members: number, named: number) {
-  const scale = named === 0 ? 0 : members / named
-  const peers = Math.round(countOf(sketch) * scale)
-  const counts = new Map<string, number>()
-  for (const region of sketch.regions)
-    counts.set(regionName(region), (counts.get(regionName(region)) ?? 0) + 1)
-  const share = peers / Math.max(1, sketch.ids.length)
-  const regions = Object.fromEntries([...counts].map(([name, count]) => [name, Math.round(count * share)]))
-  return { peers, regions }
-}
-
-const REFUSALS_SHOWN = 12
-
-function topRefusals(refused: TrafficCounts['refused']): Record<string, number> {
-  const counts = Object.entries(refused).map(([code, count]) => [code, Math.round(count)] as const)
-  const top = counts.filter(([, count]) => count > 0).sort(([, a], [, b]) => b - a)
-  return Object.fromEntries(top.slice(0, REFUSALS_SHOWN))
-}
-
-/**
- * Adds up the histories of all registries, point by point. Registries count the members of rooms. `peersPerMember` converts them to
- * distinct peers. It is the present ratio, because past ratios are unknown.
- */
-function mergeHistories(
-  histories: readonly (readonly HistoryPoint[])[],
-  everyMs: number,
-  peersPerMember: number,
-): readonly HealthPoint[] {
-  const byStep = new Map<number, HistoryPoint>()
-  for (const point of histories.flat()) {
-    const { step } = point
-    const known = byStep.get(step) ?? { step, ...NO_GAUGES, counts: NO_TRAFFIC }
-    byStep.set(step, {
-      step,
-      peers: known.peers + point.peers,
-      rooms: known.rooms + point.rooms,
-      direct: known.direct + point.direct,
-      relay: known.relay + point.relay,
-      roundTrips: addRoundTrips(known.roundTrips, point.roundTrips),
-      counts: addTraffic(known.counts, point.counts),
-    })
+/** `sum` adds up the gauges of all mailboxes (`mailboxGauges` in protocol/mail/mailbox/counters.ts). */
+export function queueStatsOf(sum: Metrics, nowMs: number) {
+  const flowOf = (priority?: Priority) => ({
+    depth: countOf(sum, 'depth', priority),
+    accepted: countOf(sum, 'accepted', priority),
+    delivered: countOf(sum, 'delivered', priority),
+    acknowledged: countOf(sum, 'acknowledged', priority),
+    expired: countOf(sum, 'expired', priority),
+  })
+  const byKey = <Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) =>
+    Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
+  const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
+  // A mailbox stores only the hour in which a message arrived.
+  const hours = labelsOf(sum, 'oldestHour').map(Number)
+  const oldestAgeMs = hours.length === 0 ? null : Math.max(0, nowMs - Math.min(...hours) * HOUR_MS)
+  return {
+    mailboxes,
+    behind: 0,
+    total: { ...flowOf(), bytes, oldestAgeMs, known, refused: countOf(sum, 'refused') },
+    priorities: byKey(PRIORITIES, flowOf),
+    refused: byKey(Object.keys(MAIL_REFUSAL) as MailRefusal[], (reason) => countOf(sum, 'refused', reason)),
   }
-  const points = [...byStep.values()].sort((a, b) => a.step - b.step)
-  return points.map(({ step, peers, rooms, direct, relay, roundTrips, counts }) => ({
-    atMs: step * stepMs(everyMs),
-    peers: Math.round(peers * peersPerMember),
-    rooms,
-    messages: Math.round(counts.messages),
-    bytes: Math.round(counts.bytes),
-    refused: Math.round(sumOfCounts(counts.refused)),
-    direct,
-    relay,
-    medianRttMs: roundTripAt(roundTrips, 0.5),
-  }))
 }

@@ -1,185 +1,180 @@
-// Collects the data that a room reports to its registry: its own counts, and the reports of its members. All of it is in memory. A room
-// that slept has lost it, and gets new reports within a period. Each message only adds to a count. All other work is done once a period.
+// Decides what a room reports to the metrics service: its members, the links that they reported, and its counts.
+//
+// A room reports whenever its members change, and otherwise at its first event after a period. Counts are attached only once per period
+// and when the room empties, because they cost the service a second row. Rooms hibernate between events, so everything that this class
+// remembers is plain JSON that the host keeps in the attachments of the members' sockets.
 
-import { PEER_ID_BYTES } from '../core/peer-id.ts'
+import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/metrics.ts'
+import { peerIdText } from '../core/peer-id.ts'
 import type { Region } from '../core/regions.ts'
-import { REPORT_AFTER_WAKING_MS } from '../core/report-period.ts'
+import { believedCount, COUNTED_ERRORS } from './client-counts.ts'
 import type { ClientReport } from './client-report.ts'
-import { REPORT_EARLIEST, REPORT_MESSAGES_MAX, SUMMARY_KEPT_PERIODS, SUMMARY_MEMBERS_MAX } from './limits.ts'
-import {
-  type LinkState,
-  NATIVE,
-  packEnds,
-  packLink,
-  type RoomSummary,
-  regionNumber,
-  unpackLink,
-} from './room-summary.ts'
+import { roomLifetimeMs } from './limits.ts'
+import { addRoundTrip } from './metrics.ts'
+import type { Link, RegionName, RoomDetail } from './topology.ts'
 
-/** A member, as the room can name it. */
-export interface WatchedMember {
+/** A client's report is dropped if it follows the last one sooner than this share of the period. Honest clients wait at least 0.75. */
+const REPORT_EARLIEST = 0.5
+/** The links of a client that has stopped reporting are dropped after this many periods. */
+const LINKS_KEPT_PERIODS = 3
+/** A report counts for at most this many messages, so one liar among a hundred busy clients moves the success rate by 1 % at most. */
+export const REPORT_MESSAGES_MAX = 1_000
+/** A room lists at most this many members by id, which is 0.7 MB with their links. The others are only counted. */
+export const LISTED_MEMBERS_MAX = 2_000
+/** The time that a link spent on one path counts up to a day. */
+const PATH_SECONDS_MAX = 86_400
+/** Breadth-first searches that estimate the diameter of a room. */
+const DIAMETER_SEARCHES = 8
+
+export interface MonitoredMember {
   readonly address: number
   readonly peer: Uint8Array
   readonly joinedAtMs: number
   readonly region: Region | ''
 }
 
-interface Heard {
+/** The last report of a member. */
+export interface MemberState {
   readonly atMs: number
   readonly native: boolean
-  /** Two values for each link: the address of the other end, and the packed state. */
-  readonly links: Uint32Array
+  readonly links: readonly (readonly [address: number, isDirect: boolean, rttMs: number | null])[]
+}
+
+export interface RoomState {
+  reportedAtMs: number
+  countsSentAtMs: number
+  /** True once every member has reported at the same time. */
+  wasComplete: boolean
+  counts: Metrics
 }
 
 export class RoomMonitor {
-  /** When the next summary is due. Infinity if reports are turned off. */
-  dueAtMs: number
   readonly #everyMs: number
-  /** True if the registry may know this room. A room that has just woken cannot tell, so it assumes that. */
-  #hasReported = true
-  readonly #heard = new Map<number, Heard>()
-  #fromMs: number
-  #messages = 0
-  #bytes = 0
-  #dropped = 0
-  #delivered = 0
-  #failed = 0
-  #refused = new Map<string, number>()
+  readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
+  /** By address. */
+  readonly members = new Map<number, MemberState>()
 
-  constructor(everyMs: number, nowMs: number) {
+  constructor(everyMs: number) {
     this.#everyMs = everyMs
-    this.#fromMs = nowMs
-    this.dueAtMs =
-      everyMs === 0 ? Number.POSITIVE_INFINITY : nowMs + Math.min(everyMs, REPORT_AFTER_WAKING_MS)
   }
 
-  /** Called when the first member joins. The registry does not know the room yet. */
-  began(): void {
-    this.#hasReported = false
-  }
-
-  carried(bytes: number): void {
-    this.#messages++
-    this.#bytes += bytes
-  }
-
-  refused(code: string): void {
-    this.#refused.set(code, (this.#refused.get(code) ?? 0) + 1)
-  }
-
-  dropped(times: number): void {
-    this.#dropped += times
-  }
-
-  /** Returns false if the report came too soon, or if reports are turned off. */
-  hear(address: number, report: ClientReport, nowMs: number): boolean {
-    const before = this.#heard.get(address)
-    if (this.#everyMs === 0) return false
+  /** Takes the report of a member. Returns false if it came too soon after the last one. */
+  receive(address: number, region: RegionName, report: ClientReport, nowMs: number): boolean {
+    const before = this.members.get(address)
     if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
-    const links = new Uint32Array(2 * report.links.length)
-    for (const [at, { address: to, direct, roundTripMs }] of report.links.entries()) {
-      const path = direct ? 'direct' : 'relay'
-      links.set([to, packLink({ path, rttMs: roundTripMs ?? null, oneSided: true })], 2 * at)
-    }
-    this.#heard.set(address, { atMs: nowMs, native: report.native, links })
-    const { delivered, failed } = report
-    const believed = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
-    this.#delivered += delivered * believed
-    this.#failed += failed * believed
+    const links = report.links.map((link) => [link.address, link.direct, link.roundTripMs ?? null] as const)
+    this.members.set(address, { atMs: nowMs, native: report.native, links })
+    addClientCounts(this.state.counts, report, region)
     return true
   }
 
-  left(address: number): void {
-    this.#heard.delete(address)
+  /** Returns true if a report is due although the members are the same. A new room shows its links as soon as it knows all of them. */
+  takeDue(memberCount: number, nowMs: number): boolean {
+    const { state } = this
+    const becameComplete = !state.wasComplete && memberCount > 1 && this.members.size === memberCount
+    if (!becameComplete && (memberCount === 0 || nowMs - state.reportedAtMs < this.#everyMs)) return false
+    state.wasComplete ||= becameComplete
+    state.reportedAtMs = nowMs
+    return true
   }
 
-  /** Returns true if a summary must be sent now: it is due, or the last member left a room that the registry may know. */
-  tells(members: number, nowMs: number): boolean {
-    return members === 0 ? this.#hasReported && this.#everyMs > 0 : nowMs >= this.dueAtMs
+  /** Returns the room's report, and resets the counts that it contains. */
+  report(all: readonly MonitoredMember[], nowMs: number): SourceState {
+    const { state } = this
+    const listed = all.slice(0, LISTED_MEMBERS_MAX)
+    const members = listed.map(({ address, peer, region, joinedAtMs }) => {
+      const native = this.members.get(address)?.native ?? null
+      return [peerIdText(peer), region || 'unknown', joinedAtMs, native] as const
+    })
+    const detail: RoomDetail = { size: all.length, members, links: this.#links(listed, nowMs) }
+    const links = linkMetrics(detail)
+    const hasCounts = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
+    const counts = hasCounts ? addMetrics(state.counts, links) : undefined
+    state.reportedAtMs = nowMs
+    if (hasCounts) Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
+    if (all.length < 2) state.wasComplete = false
+    const gauges = all.length === 0 ? undefined : { ...links, size: all.length }
+    return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
-  /** Returns the summary for the registry, and resets the counts. */
-  summary(room: string, count: number, members: Iterable<WatchedMember>, nowMs: number): RoomSummary {
-    const named: WatchedMember[] = []
-    for (const member of members) {
-      if (named.length === SUMMARY_MEMBERS_MAX) break
-      named.push(member)
-    }
-    const ids = new Uint8Array(named.length * PEER_ID_BYTES)
-    for (const [at, { peer }] of named.entries()) ids.set(peer, at * PEER_ID_BYTES)
-    const summary: RoomSummary = {
-      room,
-      fromMs: this.#fromMs,
-      atMs: nowMs,
-      members: count,
-      ids,
-      regions: Uint8Array.from(named, ({ region }) => regionNumber(region)),
-      sinceMs: Float64Array.from(named, ({ joinedAtMs }) => joinedAtMs),
-      native: Uint8Array.from(named, ({ address }) => this.#nativeOf(address)),
-      links: this.#links(named, nowMs),
-      counts: {
-        messages: this.#messages,
-        bytes: this.#bytes,
-        refused: Object.fromEntries(this.#refused),
-        dropped: this.#dropped,
-        delivered: this.#delivered,
-        failed: this.#failed,
-      },
-    }
-    this.#begin(nowMs)
-    this.#hasReported = count > 0
-    return summary
-  }
-
-  #begin(nowMs: number): void {
-    this.#fromMs = nowMs
-    this.dueAtMs = nowMs + this.#everyMs
-    this.#messages = 0
-    this.#bytes = 0
-    this.#dropped = 0
-    this.#delivered = 0
-    this.#failed = 0
-    this.#refused = new Map()
-  }
-
-  #nativeOf(address: number): number {
-    const heard = this.#heard.get(address)
-    if (heard === undefined) return NATIVE.unknown
-    return heard.native ? NATIVE.yes : NATIVE.no
-  }
-
-  /** Returns each link once, merged from the reports of both ends. A member can report only its own links. */
-  #links(named: readonly WatchedMember[], nowMs: number): Uint32Array {
-    const placeOf = new Map(named.map(({ address }, place) => [address, place]))
-    const oldest = nowMs - this.#everyMs * SUMMARY_KEPT_PERIODS
-    const merged = new Map<number, { readonly by: number; readonly state: LinkState }>()
-    for (const [by, { address }] of named.entries()) {
-      const heard = this.#heard.get(address)
-      if (heard === undefined || heard.atMs < oldest) continue
-      for (let at = 0; at < heard.links.length; at += 2) {
-        const to = placeOf.get(heard.links[at] as number)
-        if (to === undefined || to === by) continue
-        const ends = packEnds(Math.min(by, to), Math.max(by, to))
-        const state = unpackLink(heard.links[at + 1] as number)
-        const other = merged.get(ends)
-        if (other === undefined) merged.set(ends, { by, state })
-        else if (other.by !== by) merged.set(ends, { by, state: agreed(other.state, state) })
+  /**
+   * Merges the reports of both ends of each link. A link is direct only if both say so, and the shorter round trip counts, so that no
+   * peer alone can make a link look slow.
+   */
+  #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
+    const indexOf = new Map(listed.map(({ address }, index) => [address, index]))
+    const merged = new Map<number, Link>()
+    for (const [from, { address }] of listed.entries()) {
+      const report = this.members.get(address)
+      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINKS_KEPT_PERIODS) continue
+      // The map removes duplicates, or a member could confirm its own link.
+      for (const [other, isDirect, rttMs] of new Map(report.links.map((link) => [link[0], link])).values()) {
+        const to = indexOf.get(other)
+        if (to === undefined || to === from) continue
+        const [a, b] = [Math.min(from, to), Math.max(from, to)]
+        const first = merged.get(a * LISTED_MEMBERS_MAX + b)
+        const [, , firstPath = 'direct', firstRttMs = null] = first ?? []
+        const bestMs =
+          rttMs === null || firstRttMs === null ? (rttMs ?? firstRttMs) : Math.min(rttMs, firstRttMs)
+        const path = isDirect ? firstPath : 'relay'
+        merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined])
       }
     }
-    return Uint32Array.from([...merged].flatMap(([ends, { state }]) => [ends, packLink(state)]))
+    return [...merged.values()]
   }
 }
 
-/**
- * Merges the reports of both ends. A link is direct if both say so. The shorter round trip counts, so that no peer alone can make a link
- * look slow.
- */
-function agreed(one: LinkState, other: LinkState): LinkState {
-  const direct = one.path === 'direct' && other.path === 'direct'
-  const known = [one.rttMs, other.rttMs].filter((ms) => ms !== null)
-  return {
-    path: direct ? 'direct' : 'relay',
-    rttMs: known.length === 0 ? null : Math.min(...known),
-    oneSided: false,
+export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
+  const { delivered, failed, counts = {} } = report
+  const believed = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
+  addMetric(sum, `delivered ${region}`, Math.round(delivered * believed))
+  addMetric(sum, `undelivered ${region}`, Math.round(failed * believed))
+  addMetric(sum, `lossy ${region}`, Number(failed > 0))
+  const watchedMs = believedCount(counts, 'watchedMs')
+  const offlineMs = Math.min(watchedMs, believedCount(counts, 'offlineMs'))
+  addMetric(sum, `watchedMs ${region}`, watchedMs)
+  addMetric(sum, `offlineMs ${region}`, offlineMs)
+  addMetric(sum, `interrupted ${region}`, Number(offlineMs > 0))
+  for (const path of ['direct', 'relay'] as const) {
+    const ended = believedCount(counts, `${path}Ended`)
+    addMetric(sum, `ended ${path}`, ended)
+    addMetric(sum, `lastedS ${path}`, Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0))
   }
+  for (const code of COUNTED_ERRORS) addMetric(sum, `clientError ${code}`, believedCount(counts, code))
+}
+
+/** Describes the links of a room and the shape of its graph. A link that only one end reported is only counted as `oneSided`. */
+export function linkMetrics({ members, links }: RoomDetail): Metrics {
+  const metrics: Metrics = {}
+  const neighbours = members.map((): number[] => [])
+  for (const [a, b, path, rttMs, oneSided] of links) {
+    addMetric(metrics, oneSided ? 'oneSided' : `links ${path}`)
+    if (oneSided) continue
+    neighbours[a]?.push(b)
+    neighbours[b]?.push(a)
+    const regions = [members[a]?.[1], members[b]?.[1]].sort().join('/')
+    if (rttMs !== null) addRoundTrip(metrics, 'linkRtt', regions, rttMs)
+  }
+  // A member without links may not have reported yet, so it does not prove a partition.
+  if (neighbours.length < 2 || neighbours.some((each) => each.length === 0)) return metrics
+  const diameter = diameterOf(neighbours)
+  addMetric(metrics, diameter === undefined ? 'rooms split' : 'rooms whole')
+  if (diameter !== undefined) addMetric(metrics, `diameter ${diameter}`)
+  return metrics
+}
+
+/** Returns a lower bound, or undefined if the graph has several parts. Each search begins where the last one ended. */
+export function diameterOf(neighbours: readonly (readonly number[])[]): number | undefined {
+  let [diameter, start] = [0, 0]
+  for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {
+    const distances = new Map([[start, 0]])
+    // Iterating a Map also visits the entries that are added meanwhile.
+    for (const [node, distance] of distances) {
+      for (const next of neighbours[node] ?? []) if (!distances.has(next)) distances.set(next, distance + 1)
+      start = node
+      diameter = Math.max(diameter, distance)
+    }
+    if (distances.size < neighbours.length) return undefined
+  }
+  return diameter
 }

@@ -1,164 +1,113 @@
-// The topology of a network: peers, rooms and links of all registries, up to a limit. Of more peers, those with the
-// smallest ids are shown. Ids are hashes, so this is a fair sample, and the same in every registry and response.
+// The peers, rooms and links of a network, put together from the reports of its rooms. A network that is too large to show is sampled by
+// taking the peers with the smallest ids. Ids are hashes, so that sample is fair, and it is the same in every response.
 
-import { PEER_ID_BYTES } from '../core/peer-id.ts'
-import { idNumber } from './cardinality-sketch.ts'
+import type { Region } from '../core/regions.ts'
 import { TOPOLOGY_LINKS_MAX } from './limits.ts'
-import {
-  idAt,
-  linksOf,
-  NATIVE,
-  packEnds,
-  packLink,
-  type RegionName,
-  type RoomSummary,
-  regionName,
-  unpackLink,
-} from './room-summary.ts'
 
-export interface TopologyRoom {
+export type RegionName = Region | 'unknown'
+export type Path = 'direct' | 'relay'
+
+/** `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has reported the link. */
+export type Link = readonly [a: number, b: number, path: Path, rttMs: number | null, oneSided: boolean]
+/** `native` says whether all of the peer's cryptography is the platform's. It is null until the peer has reported. */
+type Member = readonly [id: string, region: RegionName, sinceMs: number, native: boolean | null]
+
+/** What a room reports besides its gauges. It uses tuples, because a large room has thousands of links. */
+export interface RoomDetail {
+  /** The number of all members, including those that are not listed. */
+  readonly size: number
+  readonly members: readonly Member[]
+  readonly links: readonly Link[]
+}
+
+export interface ReportedRoom {
   readonly name: string
-  readonly members: number
-  readonly region: RegionName
+  readonly reportedAtMs: number
+  readonly detail: RoomDetail
 }
 
-/** In columns, as in a summary. `peerRooms` and the ends of links are positions in the other columns. */
-export interface TopologyPart {
-  readonly ids: Uint8Array
-  readonly regions: Uint8Array
-  readonly sinceMs: Float64Array
-  readonly native: Uint8Array
-  readonly peerRooms: readonly (readonly number[])[]
-  readonly rooms: readonly TopologyRoom[]
-  /** Three values for each link: its two ends, and its packed state. */
-  readonly links: Uint32Array
+export interface Topology {
   readonly truncated: boolean
+  readonly peers: { id: string; region: RegionName; rooms: number[]; sinceMs: number; native?: boolean }[]
+  readonly rooms: { id: number; name: string; members: number; region: RegionName }[]
+  readonly links: { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }[]
 }
 
-interface Shown {
-  readonly id: Uint8Array
-  readonly order: number
-  region: number
-  sinceMs: number
-  native: number
-  readonly rooms: number[]
+/** Returns the region of each distinct peer by its id, and how many members are not listed by id. */
+export function distinctPeers(rooms: Iterable<ReportedRoom>) {
+  const regions = new Map<string, RegionName>()
+  let unlisted = 0
+  for (const { detail } of rooms) {
+    unlisted += detail.size - detail.members.length
+    for (const [id, region] of detail.members)
+      if (region !== 'unknown' || !regions.has(id)) regions.set(id, region)
+  }
+  return { regions, unlisted }
 }
 
-/** Returns an id as a string, because a Map compares arrays by identity. */
-const keyOf = (id: Uint8Array) => String.fromCharCode(...id)
-
-class Picture {
-  readonly peers = new Map<string, Shown>()
-  readonly rooms: TopologyRoom[] = []
-  readonly #links = new Map<number, number>()
-  truncated = false
-
-  see(id: Uint8Array, room: number[], region: number, sinceMs: number, native: number): void {
-    const key = keyOf(id)
-    const known = this.peers.get(key)
-    if (known === undefined) {
-      this.peers.set(key, { id, order: idNumber(id, 0), region, sinceMs, native, rooms: room })
-      return
+/** Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to be in memory all at once. */
+export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: number): Topology {
+  const { regions, unlisted } = distinctPeers(readRooms())
+  const ids = [...regions.keys()].sort().slice(0, limit)
+  const indexOf = new Map(ids.map((id, index) => [id, index]))
+  const peers: Topology['peers'] = ids.map((id) => {
+    return { id, region: regions.get(id) ?? 'unknown', rooms: [], sinceMs: Number.POSITIVE_INFINITY }
+  })
+  const rooms: Topology['rooms'] = []
+  const links = new Map<number, Topology['links'][number]>()
+  let truncated = unlisted > 0 || regions.size > limit
+  for (const { name, detail } of readRooms()) {
+    const indexes = detail.members.map(([id]) => indexOf.get(id))
+    if (indexes.every((index) => index === undefined)) continue
+    const room = rooms.length
+    rooms.push({ id: room, name, members: detail.size, region: commonRegion(detail.members) })
+    for (const [at, [, , sinceMs, native]] of detail.members.entries()) {
+      const peer = peers[indexes[at] ?? -1]
+      if (peer === undefined) continue
+      if (peer.rooms.at(-1) !== room) peer.rooms.push(room)
+      peer.sinceMs = Math.min(peer.sinceMs, sinceMs)
+      if (native !== null) peer.native ??= native
     }
-    known.rooms.push(...room)
-    known.sinceMs = Math.min(known.sinceMs, sinceMs)
-    if (known.region === 0) known.region = region
-    if (known.native === NATIVE.unknown) known.native = native
-  }
-
-  /** Keeps only the peers with the smallest ids. */
-  crop(limit: number): void {
-    if (this.peers.size <= limit) return
-    this.truncated = true
-    const kept = [...this.peers].sort(([, a], [, b]) => a.order - b.order).slice(0, limit)
-    this.peers.clear()
-    for (const [key, peer] of kept) this.peers.set(key, peer)
-  }
-
-  /** Adds a link. If several rooms report it, a report of both ends wins over a one-sided one. */
-  link(a: number, b: number, packed: number): void {
-    const ends = packEnds(Math.min(a, b), Math.max(a, b))
-    const known = this.#links.get(ends)
-    if (known !== undefined && !unpackLink(known).oneSided) return
-    if (known === undefined && this.#links.size === TOPOLOGY_LINKS_MAX) this.truncated = true
-    else this.#links.set(ends, packed)
-  }
-
-  done(): TopologyPart {
-    const peers = [...this.peers.values()]
-    const used = [...new Set(peers.flatMap(({ rooms }) => rooms))].sort((a, b) => a - b)
-    const roomAt = new Map(used.map((room, at) => [room, at]))
-    const ids = new Uint8Array(peers.length * PEER_ID_BYTES)
-    for (const [at, { id }] of peers.entries()) ids.set(id, at * PEER_ID_BYTES)
-    return {
-      ids,
-      regions: Uint8Array.from(peers, ({ region }) => region),
-      sinceMs: Float64Array.from(peers, ({ sinceMs }) => sinceMs),
-      native: Uint8Array.from(peers, ({ native }) => native),
-      peerRooms: peers.map(({ rooms }) => [...new Set(rooms)].map((room) => roomAt.get(room) as number)),
-      rooms: used.map((room) => this.rooms[room] as TopologyRoom),
-      links: Uint32Array.from(
-        [...this.#links].flatMap(([ends, packed]) => [ends >>> 16, ends & 0xffff, packed]),
-      ),
-      truncated: this.truncated,
+    for (const [from, to, path, rttMs, oneSided] of detail.links) {
+      const [one, other] = [indexes[from], indexes[to]]
+      if (one === undefined || other === undefined || one === other) continue
+      const [a, b] = [Math.min(one, other), Math.max(one, other)]
+      const known = links.get(a * limit + b)
+      // If several rooms report a link, a report of both ends wins over a one-sided one.
+      if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
+      else if (known === undefined || known.oneSided)
+        links.set(a * limit + b, { a, b, path, rttMs, ...(oneSided && { oneSided }) })
     }
   }
+  return { truncated, peers, rooms, links: [...links.values()].sort((x, y) => x.a - y.a || x.b - y.b) }
 }
 
-export function sampleTopology(summaries: Iterable<RoomSummary>, limit: number): TopologyPart {
-  const picture = new Picture()
-  const all = [...summaries]
-  for (const [at, summary] of all.entries()) {
-    const { room, members, ids, regions, sinceMs, native } = summary
-    picture.rooms.push({ name: room, members, region: commonRegion(regions) })
-    if (members > regions.length) picture.truncated = true
-    for (let place = 0; place < regions.length; place++) {
-      const [region = 0, since = 0, known = 0] = [regions[place], sinceMs[place], native[place]]
-      picture.see(idAt(ids, place), [at], region, since, known)
-    }
-    // Crops early, so that a huge network is never in memory twice.
-    if (picture.peers.size > 8 * limit) picture.crop(limit)
+/** Returns the rooms and links of one peer. `seenAtMs` is null if no room lists it. */
+export function findPeer(rooms: Iterable<ReportedRoom>, id: string) {
+  const peer = {
+    seenAtMs: null as number | null,
+    region: 'unknown' as RegionName,
+    native: null as boolean | null,
+    rooms: [] as { name: string; sinceMs: number }[],
+    links: [] as { peer: string; path: Path; rttMs: number | null; oneSided: boolean }[],
   }
-  picture.crop(limit)
-  const places = new Map([...picture.peers.keys()].map((key, place) => [key, place]))
-  for (const summary of all) {
-    const placed = Array.from(summary.regions, (_, place) => places.get(keyOf(idAt(summary.ids, place))))
-    for (const { a, b, ...state } of linksOf(summary)) {
-      const [one, other] = [placed[a], placed[b]]
-      if (one !== undefined && other !== undefined) picture.link(one, other, packLink(state))
-    }
+  for (const { name, reportedAtMs, detail } of rooms) {
+    const index = detail.members.findIndex((member) => member[0] === id)
+    const [, region, sinceMs, native] = detail.members[index] ?? []
+    if (region === undefined || sinceMs === undefined) continue
+    peer.seenAtMs = Math.max(peer.seenAtMs ?? 0, reportedAtMs)
+    if (region !== 'unknown') peer.region = region
+    peer.native ??= native ?? null
+    peer.rooms.push({ name, sinceMs })
+    for (const [a, b, path, rttMs, oneSided] of detail.links)
+      if (a === index || b === index)
+        peer.links.push({ peer: detail.members[a === index ? b : a]?.[0] ?? '', path, rttMs, oneSided })
   }
-  return picture.done()
+  return peer
 }
 
-export function mergeTopologies(parts: readonly TopologyPart[], limit: number): TopologyPart {
-  const picture = new Picture()
-  for (const { ids, regions, sinceMs, native, peerRooms, rooms, truncated } of parts) {
-    const first = picture.rooms.length
-    picture.rooms.push(...rooms)
-    picture.truncated ||= truncated
-    for (const [place, of] of peerRooms.entries()) {
-      const [region = 0, since = 0, known = 0] = [regions[place], sinceMs[place], native[place]]
-      const own = of.map((room) => first + room)
-      picture.see(idAt(ids, place), own, region, since, known)
-    }
-  }
-  picture.crop(limit)
-  const places = new Map([...picture.peers.keys()].map((key, place) => [key, place]))
-  for (const { ids, peerRooms, links } of parts) {
-    const placed = peerRooms.map((_, place) => places.get(keyOf(idAt(ids, place))))
-    for (let at = 0; at + 2 < links.length; at += 3) {
-      const [one, other] = [placed[links[at] as number], placed[links[at + 1] as number]]
-      if (one !== undefined && other !== undefined) picture.link(one, other, links[at + 2] as number)
-    }
-  }
-  return picture.done()
-}
-
-/** Returns the most frequent region of a room's members, without those of unknown region. */
-function commonRegion(regions: Uint8Array): RegionName {
-  const counts = new Map<number, number>()
-  for (const region of regions) if (region !== 0) counts.set(region, (counts.get(region) ?? 0) + 1)
-  const [most] = [...counts].sort(([, a], [, b]) => b - a)
-  return regionName(most?.[0] ?? 0)
+/** Returns the most frequent known region of a room's members. */
+function commonRegion(members: readonly Member[]): RegionName {
+  const groups = [...Map.groupBy(members, ([, region]) => region)].filter(([region]) => region !== 'unknown')
+  return groups.sort(([, a], [, b]) => b.length - a.length)[0]?.[0] ?? 'unknown'
 }

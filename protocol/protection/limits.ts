@@ -31,14 +31,11 @@ export const BLOCKED_RETRY_MS = 30_000
 
 /** The share of the cap that raises an alert. */
 export const CAP_ALERT_SHARE = 0.8
-/** A room reports its members when they changed by this share, and otherwise once in `COUNT_EVERY_MS`. */
-export const COUNT_CHANGE_SHARE = 0.1
-export const COUNT_EVERY_MS = 60_000
-/** A count expires after this time. A room of one reports only every five minutes. */
-export const COUNT_KEPT_MS = 900_000
+/** The alert ends this long after the connections were last above that share. */
+export const CAP_ALERT_MS = 900_000
 /** An isolate adds up a network's connections at most this often. */
 export const SUM_EVERY_MS = 10_000
-/** While the counters do not answer, an isolate uses a sum of up to this age. Then it gives no new passes. */
+/** While the metrics service does not answer, an isolate uses a sum of up to this age. Then it gives no new passes. */
 export const SUM_KEPT_MS = 60_000
 export const SUM_ANSWER_MS = 2_000
 /** Networks whose sums an isolate keeps. Above: the oldest sum is deleted. */

@@ -22,8 +22,6 @@ export interface LargeOptions {
   readonly links: number
   /** Time of all data. The default is now. */
   readonly atMs?: number
-  /** Whether the server has an event stream. Without one the page polls. */
-  readonly events?: boolean
 }
 
 export class LargeNetwork {
@@ -31,7 +29,6 @@ export class LargeNetwork {
   readonly #server: Server
   readonly #topology: ReturnType<typeof topologyOf>
   readonly #atMs: number
-  readonly #hasEvents: boolean
   /** Requests that wait while the server is silent. Undefined while it answers. */
   #waiting: ServerResponse[] | undefined
 
@@ -39,7 +36,6 @@ export class LargeNetwork {
     this.#server = server
     this.url = url
     this.#atMs = options.atMs ?? Date.now()
-    this.#hasEvents = options.events === true
     this.#topology = topologyOf(options, this.#atMs)
   }
 
@@ -73,7 +69,6 @@ export class LargeNetwork {
     const { pathname } = new URL(url, this.url)
     if (!pathname.startsWith('/network/') && pathname !== '/health') return void serveFile(pathname, response)
     if (this.#waiting !== undefined) return void this.#waiting.push(response)
-    if (pathname === '/network/events' && this.#hasEvents) return beginEvents(response)
     const bodies: Readonly<Record<string, () => unknown>> = {
       '/health': () => ({ status: 'ok', version: 'test', uptimeMs: 3_600_000, objects: {} }),
       '/network/health': () => this.#health(),
@@ -97,8 +92,12 @@ export class LargeNetwork {
     return {
       network: 'default',
       atMs: this.#atMs,
+      refreshMs: 15_000,
       status: 'healthy',
-      reasons: ['99.1 of 100 messages arrived, and half of all round trips took less than 64 ms.'],
+      reasons: [
+        '99.1 % of the 41870 messages that peers reported were delivered.',
+        'Links are fast: median 64 ms, p95 212 ms.',
+      ],
       peers: peers.length,
       rooms: rooms.length,
       links: { direct, relay: links.length - direct, medianRttMs: 64, p95RttMs: 212 },
@@ -194,7 +193,7 @@ function topologyOf({ peers: many, rooms: roomCount, links: linkCount }: LargeOp
     sinceMs: atMs - below(3_600_000),
   }))
   const rooms = members.map((within, at) => ({
-    id: `room-${at}`,
+    id: at,
     name:
       ROOM_NAMES[at % ROOM_NAMES.length] +
       (at < ROOM_NAMES.length ? '' : ` ${Math.floor(at / ROOM_NAMES.length) + 1}`),
@@ -252,12 +251,6 @@ function historyOf(atMs: number, peers: number, rooms: number, direct: number, r
       medianRttMs: Math.round(58 + below(12) + (at > 70 && at < 82 ? 60 : 0)),
     }
   })
-}
-
-/** Opens an event stream without events. It stays open until the server stops. */
-function beginEvents(response: ServerResponse): void {
-  response.setHeader('Content-Type', 'text/event-stream')
-  response.write('retry: 3000\n\n: nothing new\n\n')
 }
 
 async function serveFile(pathname: string, response: ServerResponse): Promise<void> {

@@ -72,8 +72,7 @@ describe('network page', () => {
     const tab = await open('#network/watched')
     await tab.says('.graph-summary', /^0 peers in 0 rooms/)
     await tab.find('.graph-empty').waitFor()
-    await tab.says('#network-freshness', 'Live')
-    // A room reports only when something happens in it. A single silent peer would appear late.
+    await tab.says('#network-freshness', 'Updated every 1 s')
     await peerIn('watched', MARKUP)
     const other = await peerIn('watched', MARKUP)
     await tab.says('.graph-summary', /^2 peers in 1 room,/)
@@ -137,13 +136,13 @@ describe('network page', () => {
       // A fake clock, so that the test does not wait.
       await tab.page.clock.install()
       await tab.page.goto(`${network.url}/#network`)
-      await tab.says('#network-freshness', 'Updated every few seconds')
+      await tab.says('#network-freshness', 'Updated every 30 s')
       network.fallSilent()
-      await tab.page.clock.runFor(13_000)
-      await tab.says('#network-freshness', /^No answer for 1\d s\. This is the state of \d\d:\d\d:\d\d\.$/)
+      await tab.page.clock.runFor(41_000)
+      await tab.says('#network-freshness', /^No answer for 4\d s\. This data is from \d\d:\d\d:\d\d\.$/)
       network.speakAgain()
-      await tab.page.clock.runFor(4_000)
-      await tab.says('#network-freshness', 'Updated every few seconds')
+      await tab.page.clock.runFor(31_000)
+      await tab.says('#network-freshness', 'Updated every 30 s')
     } finally {
       await network.stop()
     }
@@ -229,10 +228,6 @@ describe('administration', () => {
 
   it('network page: an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {
     const [good, outlaw] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
-    // The edge forgets a silent room after three report periods, which is 1.5 s here.
-    const chat = (await good.join('square')).channel('chat')
-    const talking = setInterval(() => chat.send('here').catch(() => {}), 200)
-    onTestFinished(() => clearInterval(talking))
     // The page asks about a peer once, so the edge must know both first.
     for (const { id } of [good, outlaw]) await expect.poll(() => edgeSaysOf(id)).toBeNull()
     const tab = await open('#network/administered')
@@ -295,7 +290,7 @@ describe('dashboard: every page', () => {
     await tab.page.emulateMedia({ reducedMotion: 'reduce' })
     await tab.settled()
     await tab.find('.peer-options li').first().click()
-    await tab.find('summary').getByText('The newest figures').click()
+    await tab.find('summary').getByText('The latest metrics').click()
     await findNothing(tab, '#network')
     for (const address of ['#admin', '#doctor', '#try/axe']) {
       await tab.page.goto(`${edge.url}/${address}`)

@@ -18,7 +18,7 @@ const TAKEN: Readonly<Record<(typeof PICTURES)[number], (tab: WatchingPage, url:
     'network.png': async (tab, url) => {
       await tab.page.goto(`${url}/#network`)
       await tab.settled()
-      await tab.says('#network-freshness', 'Live')
+      await tab.says('#network-freshness', 'Updated every')
       await tab.find('#peer-search').fill('chess')
       await tab.find('#peer-search').press('Enter')
       await tab.says('.details', 'Links')
@@ -40,7 +40,7 @@ export async function takePictures(folder: string): Promise<void> {
   mkdirSync(folder, { recursive: true })
   const [browser, network] = await Promise.all([
     TestBrowser.launch(),
-    LargeNetwork.start({ peers: 110, rooms: 9, links: 240, atMs: AT_MS, events: true }),
+    LargeNetwork.start({ peers: 110, rooms: 9, links: 240, atMs: AT_MS }),
   ])
   try {
     for (const name of PICTURES) {

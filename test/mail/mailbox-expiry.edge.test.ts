@@ -1,10 +1,11 @@
-// Abandoned mailboxes are deleted with their registry entries. Mailboxes that are in use stay.
+// Abandoned mailboxes are deleted with their metrics. Mailboxes that are in use stay.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import { allows, asOwner, put } from './http.edge.ts'
-import { letEnd, mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
+import { letEnd, mailboxObject, metricsObject, onDisk } from './mailbox-objects.edge.ts'
 import { contactPut, type MailOwner, newOwner } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
@@ -21,10 +22,11 @@ async function abandon({ id }: MailOwner, slot = 0): Promise<void> {
 }
 
 const entries = ({ id }: MailOwner) =>
-  runInDurableObject(
-    registryObject(id),
-    (_, { storage }) => storage.sql.exec('SELECT 1 FROM mailboxes WHERE id = ?', id).toArray().length,
-  )
+  runInDurableObject(metricsObject(), (_, { storage }) => {
+    return storage.sql
+      .exec('SELECT 1 FROM sources WHERE name = ?', mailboxObjectName('default', id))
+      .toArray().length
+  })
 
 async function opened(): Promise<MailOwner> {
   const owner = await newOwner()
@@ -33,7 +35,7 @@ async function opened(): Promise<MailOwner> {
   return owner
 }
 
-it('abandoned mailbox: is deleted with its registry entry, and its owner can open it again', async () => {
+it('abandoned mailbox: is deleted with its metrics, and its owner can open it again', async () => {
   const owner = await opened()
   await abandon(owner)
   expect(await onDisk(owner.id)).toMatchObject({ tables: [], alarmMs: null })

@@ -3,19 +3,16 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import type { PeerId } from '../../protocol/core/peer-id.ts'
-import { registryObjectName, registryOf } from '../../protocol/core/registries.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 
-const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'REGISTRIES', DurableObjectNamespace>>
+const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'BOOKKEEPERS', DurableObjectNamespace>>
 
 export function mailboxObject(id: Uint8Array | PeerId, network = 'default', slot = 0): DurableObjectStub {
   return bindings.MAILBOXES.getByName(mailboxObjectName(network, id, slot))
 }
 
-export function registryObject(id: Uint8Array, network = 'default'): DurableObjectStub {
-  return bindings.REGISTRIES.getByName(registryObjectName(network, registryOf(id)))
-}
+export const metricsObject = () => bindings.BOOKKEEPERS.getByName('#metrics')
 
 export interface OnDisk {
   readonly bytes: number

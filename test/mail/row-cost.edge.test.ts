@@ -1,22 +1,18 @@
 // The number of rows that an envelope writes in a real object when it is stored, delivered and acknowledged. The
 // platform bills the rows of each statement, and one for each alarm that is set.
 
-import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
-import { describe, expect, it, vi } from 'vitest'
-import type { NetworkRegistry } from '../../durable-objects/network/network-registry.ts'
+import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
+import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
-import { newPeer } from '../support/edge/socket.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
-import { mailboxObject, onDisk, registryObject } from './mailbox-objects.edge.ts'
+import { mailboxObject, onDisk } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, type MailOwner, newOwner, publicationOf } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
 /** Rows written for a mail that arrives alone. */
 const LETTER_ROWS = { put: 1, delivered: 0, taken: 1 } as const
-/** Once for each mailbox: its network's registry stores that it exists. Its figures cost no row. */
-const KNOWN_ROWS = 1
 /** Once for each mailbox: its tables, its owner and its permissions. */
 const OPENING_ROWS = 10
 /** One-time prekeys of a publication. Each is a row. */
@@ -27,38 +23,12 @@ const MAILBOX_BYTES = 168_000
 /** The most bytes that a small mail adds, with its row. */
 const LETTER_BYTES = 4_700
 
-interface Rows {
-  readonly statements: number
-  readonly alarms: number
-  /** Rows and alarms that the registry writes for the mailbox. */
-  readonly figures: number
-}
-
-/** Counts the rows of a mailbox and of its registry. */
-async function meter(owner: MailOwner): Promise<() => Promise<Rows>> {
-  const registry = registryObject(owner.id, owner.network)
-  const [ofMailbox, ofRegistry] = [
-    await meterOf(mailboxObject(owner.id, owner.network)),
-    await meterOf(registry),
-  ]
-  return async () => {
-    const { statements, alarms } = await ofRegistry()
-    return { ...(await ofMailbox()), figures: statements + alarms }
-  }
-}
-
-/** Resolves when the registry knows the mailbox. That writes a row, and no request waits for it. */
-async function known(owner: MailOwner): Promise<void> {
-  const find = (_: unknown, { storage }: DurableObjectState) =>
-    storage.sql.exec('SELECT 1 FROM mailboxes WHERE id = ?', owner.id).toArray().length
-  const found = () => runInDurableObject(registryObject(owner.id, owner.network), find)
-  await vi.waitFor(async () => expect(await found()).toBe(1), { timeout: 10_000 })
-}
+/** Counts the rows of a mailbox. queue-stats.edge.test.ts counts those of its metrics. */
+const meter = (owner: MailOwner) => meterOf(mailboxObject(owner.id, owner.network))
 
 async function opened(): Promise<MailOwner> {
   const owner = await newOwner()
   await allows(owner)
-  await known(owner)
   return owner
 }
 
@@ -75,32 +45,31 @@ describe('mailbox rows: envelopes', () => {
     const rows = await meter(owner)
     const request = await contactPut(owner)
     await put(owner, request)
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1, figures: 0 })
+    expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1 })
     await put(owner, request)
-    expect(await rows()).toEqual({ statements: 0, alarms: 0, figures: 0 })
+    expect(await rows()).toEqual({ statements: 0, alarms: 0 })
     const ownerSocket = await MailSocket.owner(owner)
     await ownerSocket.next('envelope')
     await asOwner(owner, '/messages')
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0, figures: 0 })
+    expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0 })
     ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
     await ownerSocket.settled()
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0, figures: 0 })
+    expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0 })
   })
 
   it('mailbox rows: an envelope writes two rows in total, even if objects sleep and statistics are read in between', async () => {
     const owner = await opened()
     await aged(owner)
-    const [mailbox, registry] = [mailboxObject(owner.id), registryObject(owner.id)]
+    const mailbox = mailboxObject(owner.id)
     for (const looks of [false, true, true]) {
       let written = 0
       const counting = async (work: () => Promise<unknown>) => {
         const rows = await meter(owner)
         await work()
         if (looks) expect((await ask('/network/queue/stats')).status).toBe(200)
-        const { statements, alarms, figures } = await rows()
-        written += statements + alarms + figures
+        const { statements, alarms } = await rows()
+        written += statements + alarms
         await evictDurableObject(mailbox)
-        await evictDurableObject(registry)
       }
       const request = await contactPut(owner, { ttlS: 2_592_000 })
       await counting(() => put(owner, request))
@@ -116,16 +85,11 @@ describe('mailbox rows: envelopes', () => {
 describe('mailbox rows: setup', () => {
   it('mailbox rows: opening writes the tables, the owner and the access rules once', async () => {
     const owner = await newOwner('opening')
-    // The registry already has its table, which it created for another mailbox.
-    await runInDurableObject(registryObject(owner.id, owner.network), (registry) =>
-      (registry as NetworkRegistry).changed(newPeer()),
-    )
     const rows = await meter(owner)
     await allows(owner)
-    await known(owner)
-    expect(await rows()).toEqual({ statements: OPENING_ROWS, alarms: 1, figures: KNOWN_ROWS })
+    expect(await rows()).toEqual({ statements: OPENING_ROWS, alarms: 1 })
     await publishes(owner, await publicationOf(owner, PREKEYS))
-    expect(await rows()).toEqual({ statements: PUBLISHING_ROWS, alarms: 0, figures: 0 })
+    expect(await rows()).toEqual({ statements: PUBLISHING_ROWS, alarms: 0 })
   })
 
   it('mailbox storage: a mailbox and its envelopes use no more than MAILBOX_BYTES and LETTER_BYTES', async () => {
@@ -153,14 +117,14 @@ describe('mailbox rows: the alarm', () => {
       ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
       await ownerSocket.settled()
     }
-    expect(await rows()).toEqual({ statements: 10, alarms: 1, figures: 0 })
+    expect(await rows()).toEqual({ statements: 10, alarms: 1 })
   })
 
   it('mailbox alarm: writes another row for each envelope that expires earlier', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     for (const ttlS of [2_592_000, 86_400 * 2, 3_600]) await put(owner, await contactPut(owner, { ttlS }))
-    expect(await rows()).toEqual({ statements: 3, alarms: 3, figures: 0 })
+    expect(await rows()).toEqual({ statements: 3, alarms: 3 })
   })
 
   it('mailbox alarm: is set for the expiry of the mailbox if no envelope is left', async () => {
@@ -174,6 +138,6 @@ describe('mailbox rows: the alarm', () => {
     await ownerSocket.settled()
     await rows()
     expect(await runDurableObjectAlarm(mailboxObject(owner.id, owner.network))).toBe(true)
-    expect(await rows()).toEqual({ statements: 0, alarms: 1, figures: 0 })
+    expect(await rows()).toEqual({ statements: 0, alarms: 1 })
   })
 })

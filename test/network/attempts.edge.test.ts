@@ -1,15 +1,13 @@
-// Reports of direct attempts in workerd: from the route to the registry of the deployment, and back in the bootstrap.
+// Reports of direct attempts in workerd: from the route to the metrics service, and back in the bootstrap.
 
 import { evictDurableObject } from 'cloudflare:test'
-import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import type { AttemptInfo, PathInfo } from '../../protocol/core/bootstrap.ts'
-import { EDGE_REGISTRY } from '../../protocol/core/registries.ts'
 import { askWith } from '../core/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
+import { metricsObject, service } from './network.edge.ts'
 
 const SETTINGS = { REPORT_EVERY_MS: 200 }
-const registries = (env as unknown as { readonly REGISTRIES: DurableObjectNamespace }).REGISTRIES
 
 interface Caller {
   readonly asn: number
@@ -51,10 +49,8 @@ describe('attempts', () => {
     expect(await hopelessFor(2)).toEqual(['symmetric 1 cone'])
     expect(await hopelessFor(3)).toEqual([])
 
-    const registry = registries.getByName(EDGE_REGISTRY)
-    await evictDurableObject(registry)
-    const stub = registry as unknown as { reportAttempts(none: []): Promise<string[]> }
-    expect(await stub.reportAttempts([])).toEqual(['1 cone 2 symmetric'])
+    await evictDurableObject(metricsObject())
+    expect(await service.reportIsolate({}, [])).toEqual(['1 cone 2 symmetric'])
 
     for (const i of [100, 101]) await attempt(caller(1, i), caller(2, i), true)
     await expect.poll(() => hopelessFor(1)).toEqual([])

@@ -1,8 +1,6 @@
 // Metrics of single networks in GET /metrics.
 
 import { describe, expect, it, vi } from 'vitest'
-import type { NetworkRegistry } from '../../durable-objects/network/network-registry.ts'
-import { registryOfShard } from '../../protocol/dht/shard/monitor.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { keyOf, peerOf, valueRecord } from '../dht/sample-records.ts'
 import { askShard } from '../dht/shard-objects.edge.ts'
@@ -10,7 +8,7 @@ import { allows, put } from '../mail/http.edge.ts'
 import { contactPut, newOwner } from '../mail/participants.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
-import { allRegistries, tell } from './network.edge.ts'
+import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
 describe('GET /metrics', () => {
@@ -23,10 +21,11 @@ describe('GET /metrics', () => {
     const owner = await newOwner('figures')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
+    await expect.poll(async () => (await service.status('figures')).queues.total.depth).toBe(1)
     const figures = await Figures.read('?network=figures&network=silence')
     expect(figures.value('waypost_network_mailboxes', { network: 'figures' })).toBe(1)
-    expect(figures.value('waypost_network_letters', { network: 'figures', priority: 'high' })).toBe(1)
-    expect(figures.value('waypost_network_letters', { network: 'silence' })).toBe(0)
+    expect(figures.value('waypost_network_messages', { network: 'figures', priority: 'high' })).toBe(1)
+    expect(figures.value('waypost_network_messages', { network: 'silence' })).toBe(0)
     expect(figures.value('waypost_network_peers', { network: 'silence' })).toBe(0)
     expect(figures.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(1)
     const many = Array.from({ length: 9 }, (_, i) => `network=n${i}`).join('&')
@@ -36,20 +35,19 @@ describe('GET /metrics', () => {
     })
   })
 
-  it('GET /metrics: has the peers, links and DHT records of a network, and asks its registries once for all readers', async () => {
+  it('GET /metrics: has the peers, links and DHT records of a network, and asks the metrics service once for all readers', async () => {
     const network = 'gauged'
     await tell(network, summaryOf({ room: 'lobby', members: [1, 2, 3], links: [[0, 1]] }))
     await tell(network, summaryOf({ room: 'annex', members: [3] }))
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
-    const registry = allRegistries(network)[registryOfShard('0101')] as DurableObjectStub<NetworkRegistry>
-    await vi.waitFor(async () => expect((await registry.view()).dht?.records).toBe(1), 20_000)
+    await vi.waitFor(async () => expect((await service.status(network)).health.dht.records).toBe(1), 20_000)
     const calls = (of: Figures) =>
-      of.value('waypost_object_calls_total', { class: 'NetworkRegistry', outcome: 'succeeded' })
+      of.value('waypost_object_calls_total', { class: 'Bookkeeper', outcome: 'succeeded' })
     const before = calls(await Figures.read())
     const figures = await Figures.read(`?network=${network}`)
     const value = (name: string, more = {}) => figures.value(`waypost_network_${name}`, { network, ...more })
-    expect([value('peers'), value('rooms'), value('registries_missing')]).toEqual([3, 2, 0])
+    expect([value('peers'), value('rooms')]).toEqual([3, 2])
     expect([value('links', { path: 'direct' }), value('links', { path: 'relay' })]).toEqual([1, 0])
     expect([value('dht_shards', { state: 'whole' }), value('dht_shards', { state: 'split' })]).toEqual([1, 0])
     expect([value('dht_records'), value('dht_bytes') > 1_000]).toEqual([1, true])
@@ -57,6 +55,6 @@ describe('GET /metrics', () => {
     expect(value('health')).toBe(1)
     await Figures.read(`?network=${network}`)
     // A page does not count the calls that it causes itself.
-    expect(calls(await Figures.read()) - before).toBe(16)
+    expect(calls(await Figures.read()) - before).toBe(1)
   })
 })

@@ -1,14 +1,13 @@
-// From the reports of room members through rooms and registries to the answers about a network.
+// From the reports of room members through rooms and the metrics service to the answers about a network.
 
-import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
-import { describe, expect, it, vi } from 'vitest'
-import { RoomStatistics } from '../../durable-objects/network/room-statistics.ts'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
-import { HISTORY_KEPT_EVERY_MS } from '../../protocol/network/limits.ts'
 import { roomObject } from '../core/rooms.edge.ts'
 import { ask } from '../support/edge/request.ts'
+import { meterOf } from '../support/edge/row-meter.ts'
 import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { offerOf } from '../support/passes.ts'
 import {
@@ -16,9 +15,11 @@ import {
   EVERY_MS,
   health,
   linkTo,
-  registryOf,
+  metricsObject,
   report,
   reportFrame,
+  service,
+  tell,
   topology,
   watched,
 } from './network.edge.ts'
@@ -37,7 +38,7 @@ async function pair(network: string, room = 'lobby') {
     report(a, { delivered: 30, links: [linkTo(second, true, 40)] })
     report(b, { delivered: 30, links: [linkTo(first, true, 50)] })
   }
-  return { a, b, one, other, say, second }
+  return { a, b, one, other, say, first, second }
 }
 
 describe('a network with reports', () => {
@@ -56,7 +57,7 @@ describe('a network with reports', () => {
           links: { direct: 1, relay: 0, oneSided: 0 },
           traffic: { successRate: 1 },
           regions: { unknown: 2 },
-          mail: { mailboxes: 0, letters: 0, bytes: 0, partial: false },
+          mail: { mailboxes: 0, messages: 0, bytes: 0, partial: false },
         })
       })
       expect((await health(network)).traffic).toMatchObject({ messages: expect.any(Number) })
@@ -134,73 +135,79 @@ describe('a network with reports', () => {
   })
 })
 
-describe('eviction and storage', () => {
-  it('network view: recovers after a room was evicted', async () => {
-    await watched(async () => {
-      const network = 'slept'
-      const { say } = await pair(network)
-      const linked = () =>
-        eventually(async () => {
-          say()
-          expect((await topology(network, '', asAdmin)).links).toHaveLength(1)
-        })
-      await linked()
-      await evictDurableObject(roomObject('lobby', network))
-      await linked()
-    })
+describe('hibernation, with the default period', () => {
+  const status = async (network: string) => (await service.status(network)).health
+  function advance(ms: number): void {
+    const now = Date.now.bind(Date)
+    const atMs = now() + ms
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(atMs)
+    onTestFinished(() => clock.mockRestore())
+  }
+
+  it('network health: follows joins and leaves without any report of a client, while everything hibernates', async () => {
+    const network = 'followed'
+    const { a, b } = await pair(network)
+    for (const [peers, leaver] of [
+      [2, a],
+      [1, b],
+      [0, undefined],
+    ] as const) {
+      await expect.poll(async () => (await status(network)).peers).toBe(peers)
+      await evictDurableObject(metricsObject())
+      expect(await status(network)).toMatchObject({ peers, status: 'healthy' })
+      expect((await status(network)).history).not.toEqual([])
+      if (leaver !== undefined) await evictDurableObject(roomObject('lobby', network))
+      leaver?.close()
+    }
   })
 
-  it('network view: recovers after a registry was evicted', async () => {
-    await watched(async () => {
-      const network = 'moved'
-      const { say } = await pair(network)
-      const known = () =>
-        eventually(async () => {
-          say()
-          expect((await topology(network, '', asAdmin)).peers).toHaveLength(2)
-        })
-      await known()
-      await evictDurableObject(registryOf('lobby', network))
-      expect((await topology(network, '', asAdmin)).peers).toEqual([])
-      await known()
-    })
+  it('room: keeps the links and counts that it has not reported yet while it hibernates', async () => {
+    const network = 'slept'
+    const { a, b, first, second } = await pair(network)
+    const sleep = () => evictDurableObject(roomObject('lobby', network))
+    report(a, { delivered: 30, links: [linkTo(second, true, 40)] })
+    for (let sent = 0; sent < 3; sent++)
+      a.send({ kind: 'relay', address: second, payload: new Uint8Array(9) })
+    // This is the fourth message.
+    await a.settled()
+    await sleep()
+    report(b, { failed: 10, links: [linkTo(first, true, 50)] })
+    await expect.poll(() => status(network)).toMatchObject({ links: { direct: 1, oneSided: 0 } })
+    // The first member's socket holds the room's counts.
+    for (const member of [a, b]) {
+      await sleep()
+      member.close()
+      await member.closing()
+    }
+    await expect.poll(() => status(network)).toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
-  it('network history: loses at most ten minutes when a registry is evicted', async () => {
-    const registry = registryOf('lobby', 'kept')
-    await runInDurableObject(registry, (_, { storage }) => {
-      const lives = () => new RoomStatistics(storage.sql, 60_000, 0)
-      const first = lives()
-      for (let minute = 0; minute <= HISTORY_KEPT_EVERY_MS / 60_000; minute++)
-        first.add(
-          summaryOf({ members: [1, 2], counts: { messages: 7 }, atMs: minute * 60_000 }),
-          minute * 60_000,
-        )
-      const rows = storage.sql.exec('SELECT * FROM history').toArray()
-      expect(rows).toHaveLength(1)
-      const nowMs = HISTORY_KEPT_EVERY_MS + 120_000
-      const [before, after] = [first.view(nowMs).history, lives().view(nowMs).history]
-      expect(after.map(({ step }) => step)).toEqual(before.map(({ step }) => step))
-      expect(after.slice(0, -4)).toEqual(before.slice(0, -4))
-      expect(after.some(({ peers, counts }) => peers === 2 && counts.messages > 0)).toBe(true)
-    })
+  it('network health: keeps a quiet room that reports, and drops one that has stopped after 21 minutes', async () => {
+    const network = 'crashed'
+    const quiet = await RoomSocket.join('quiet', newPeer(), { network })
+    await quiet.welcomed()
+    await pair(network, 'stopped')
+    await expect.poll(async () => (await status(network)).peers).toBe(3)
+    advance(20 * 60_000)
+    report(quiet)
+    await expect
+      .poll(async () => (await service.topology(network, 9)).peers.some(({ native }) => native))
+      .toBe(true)
+    expect((await status(network)).peers).toBe(3)
+    advance(61_000)
+    expect(await status(network)).toMatchObject({ peers: 1, rooms: 1 })
   })
 
-  it('network view: writes no rows for rooms and reports', async () => {
-    await watched(async () => {
-      const network = 'rowless'
-      const { say } = await pair(network)
-      await eventually(async () => {
-        say()
-        expect((await topology(network, '', asAdmin)).links).toHaveLength(1)
-      })
-      const rowsOf = (stub: DurableObjectStub) =>
-        runInDurableObject(stub, (_, { storage }) =>
-          storage.sql.exec("SELECT name FROM sqlite_master WHERE name = 'history'").toArray(),
-        )
-      expect(await rowsOf(registryOf('lobby', network))).toEqual([])
-      expect(await rowsOf(roomObject('lobby', network))).toEqual([])
-    })
+  it('room: coalesces a burst of joins into a few reports', async () => {
+    const network = 'burst'
+    await tell('another', summaryOf({ members: [1] }))
+    const rows = await meterOf(metricsObject())
+    const members = await Promise.all(
+      Array.from({ length: 30 }, () => RoomSocket.join('lobby', newPeer(), { network })),
+    )
+    for (const member of members) await member.welcomed()
+    await expect.poll(async () => (await status(network)).peers, { timeout: 40_000 }).toBe(30)
+    expect((await rows()).statements).toBeLessThan(12)
   })
 })
 

@@ -1,15 +1,17 @@
 // Helpers for edge tests of a network whose members send reports.
 
 import { env } from 'cloudflare:workers'
-import { REGISTRIES, registryObjectName } from '../../protocol/core/registries.ts'
+import type { MetricsService } from '../../durable-objects/network/metrics-service.ts'
+import { bookkeeper, bookkeeperName } from '../../protocol/core/bookkeeper.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { type ClientReport, encodeReport } from '../../protocol/network/client-report.ts'
-import { type RoomSummary, registryOfRoom } from '../../protocol/network/room-summary.ts'
+import { linkMetrics } from '../../protocol/network/room-monitor.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { ask } from '../support/edge/request.ts'
 import type { RoomSocket } from '../support/edge/socket.ts'
+import type { summaryOf } from './summaries.ts'
 
-const registries = (env as unknown as { readonly REGISTRIES: DurableObjectNamespace }).REGISTRIES
+const { BOOKKEEPERS } = env as unknown as { readonly BOOKKEEPERS: DurableObjectNamespace }
 
 export const EVERY_MS = 1_000
 export const ADMIN_TOKEN = 'A'.repeat(43)
@@ -20,18 +22,13 @@ export function watched<T>(run: () => Promise<T>, settings = {}): Promise<T> {
   return deployedWith({ REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings }, run)
 }
 
-export function registryOf(room: string, network: string): DurableObjectStub {
-  return registries.getByName(registryObjectName(network, registryOfRoom(room)))
-}
+export const metricsObject = () => BOOKKEEPERS.getByName(bookkeeperName('metrics', ''))
+export const service = bookkeeper<MetricsService>(env as never, 'metrics')
 
-export function allRegistries(network: string): readonly DurableObjectStub[] {
-  return Array.from({ length: REGISTRIES }, (_, at) => registries.getByName(registryObjectName(network, at)))
-}
-
-type Heard = { reportRoom(summary: RoomSummary): Promise<void> }
-
-export function tell(network: string, summary: RoomSummary): Promise<void> {
-  return (registryOf(summary.room, network) as unknown as Heard).reportRoom(summary)
+/** Reports to the metrics service as a room would. */
+export function tell(network: string, { name, detail, counts }: ReturnType<typeof summaryOf>): Promise<void> {
+  const gauges = detail.size === 0 ? undefined : { ...linkMetrics(detail), size: detail.size }
+  return service.report({ kind: 'room', network, name }, { gauges, detail, counts })
 }
 
 const SILENT: ClientReport = { native: true, delivered: 0, failed: 0, links: [] }

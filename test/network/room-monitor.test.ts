@@ -1,18 +1,21 @@
-// The reports of a room to its registry: when it sends them, and which reports of its members it accepts.
+// What a room reports to the metrics service and when, and which reports of its members it accepts.
 
 import { describe, expect, it } from 'vitest'
-import { REPORT_AFTER_WAKING_MS } from '../../protocol/core/report-period.ts'
 import type { ReportedLink } from '../../protocol/network/client-report.ts'
-import { REPORT_MESSAGES_MAX, SUMMARY_MEMBERS_MAX } from '../../protocol/network/limits.ts'
-import { RoomMonitor, type WatchedMember } from '../../protocol/network/room-monitor.ts'
-import { linksOf, regionName } from '../../protocol/network/room-summary.ts'
+import {
+  LISTED_MEMBERS_MAX,
+  type MonitoredMember,
+  REPORT_MESSAGES_MAX,
+  RoomMonitor,
+} from '../../protocol/network/room-monitor.ts'
+import type { RoomDetail } from '../../protocol/network/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000
 const SILENT = { native: true, delivered: 0, failed: 0, links: [] }
 
 /** Returns a member with the address 100 + `number`. */
-const member = (number: number): WatchedMember => ({
+const member = (number: number): MonitoredMember => ({
   address: 100 + number,
   peer: idOf(number),
   joinedAtMs: 5,
@@ -26,81 +29,47 @@ const link = (to: number, direct: boolean, roundTripMs?: number): ReportedLink =
 
 function room(count: number) {
   const members = Array.from({ length: count }, (_, number) => member(number))
-  const watch = new RoomMonitor(EVERY_MS, 0)
+  const watch = new RoomMonitor(EVERY_MS)
   const says = (number: number, links: readonly ReportedLink[], nowMs = 1_000) =>
-    watch.hear(100 + number, { ...SILENT, links }, nowMs)
-  const links = (nowMs = 2_000) => [...linksOf(watch.summary('lobby', count, members, nowMs))]
+    watch.receive(100 + number, 'weur', { ...SILENT, links }, nowMs)
+  const links = (nowMs = 2_000) =>
+    (watch.report(members, nowMs).detail as RoomDetail).links.map(([a, b, path, rttMs, oneSided]) => ({
+      a,
+      b,
+      path,
+      rttMs,
+      oneSided,
+    }))
   return { watch, members, says, links }
 }
 
-describe('reports to the registry', () => {
-  it('room monitor: reports soon after the first join, then once a period, and after the last leave', () => {
-    const { watch, members } = room(1)
-    watch.began()
-    expect(watch.tells(1, REPORT_AFTER_WAKING_MS - 1)).toBe(false)
-    const firstMs = REPORT_AFTER_WAKING_MS
-    expect(watch.tells(1, firstMs)).toBe(true)
-    watch.summary('lobby', 1, members, firstMs)
-    expect(watch.tells(1, firstMs + EVERY_MS - 1)).toBe(false)
-    expect(watch.tells(1, firstMs + EVERY_MS)).toBe(true)
-    expect(watch.tells(0, firstMs + 1)).toBe(true)
-    watch.summary('lobby', 0, [], firstMs + 1)
-    expect(watch.tells(0, firstMs + 2)).toBe(false)
+describe('reports to the metrics service', () => {
+  it('room monitor: is due a period after its last report, and once when all members have reported', () => {
+    const { watch, members, says } = room(2)
+    watch.report(members, EVERY_MS)
+    says(0, [link(1, true)])
+    expect(watch.takeDue(2, EVERY_MS + 1)).toBe(false)
+    says(1, [link(0, true)])
+    expect([watch.takeDue(2, EVERY_MS + 2), watch.takeDue(2, 2 * EVERY_MS + 1)]).toEqual([true, false])
+    expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
   })
 
-  it('room monitor: reports nothing if all members leave before the first report', () => {
-    const { watch } = room(1)
-    watch.began()
-    expect(watch.tells(0, 5_000)).toBe(false)
-  })
-
-  it('room monitor: reports after it wakes, because it may have reported before it slept', () => {
-    const { watch } = room(2)
-    expect(watch.tells(2, REPORT_AFTER_WAKING_MS - 1)).toBe(false)
-    expect(watch.tells(2, REPORT_AFTER_WAKING_MS)).toBe(true)
-    expect(watch.tells(0, 1)).toBe(true)
-  })
-
-  it('room monitor: is off if the period is 0', () => {
-    const watch = new RoomMonitor(0, 0)
-    watch.began()
-    expect([watch.tells(1, 1e15), watch.tells(0, 1e15), watch.hear(1, SILENT, 1)]).toEqual([
-      false,
-      false,
-      false,
-    ])
-  })
-
-  it('room monitor: reports its members, and its counts since the last report', () => {
+  it('room monitor: attaches its counts once per period, and when the room is empty', () => {
     const { watch, members } = room(3)
-    watch.carried(100)
-    watch.carried(50)
-    watch.refused('rate-limited')
-    watch.dropped(2)
-    watch.hear(101, { ...SILENT, native: false, delivered: 8, failed: 2 }, 10)
-    const told = watch.summary('lobby', 3, members, 20)
-    expect([told.members, told.fromMs, told.atMs]).toEqual([3, 0, 20])
-    expect([...told.regions].map(regionName)).toEqual(['weur', 'unknown', 'weur'])
-    expect([...told.native]).toEqual([0, 2, 0])
-    expect(told.counts).toEqual({
-      messages: 2,
-      bytes: 150,
-      refused: { 'rate-limited': 1 },
-      dropped: 2,
-      delivered: 8,
-      failed: 2,
-    })
-    const next = watch.summary('lobby', 3, members, 30)
-    expect(next.fromMs).toBe(20)
-    expect(next.counts).toEqual({ messages: 0, bytes: 0, refused: {}, dropped: 0, delivered: 0, failed: 0 })
+    const countsAt = (nowMs: number, present = members) => {
+      watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
+      return watch.report(present, nowMs).counts?.['delivered weur']
+    }
+    expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([1, undefined, 2])
+    expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
+    expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
 
-  it('room monitor: reports the size of a very large room, but only some of its members', () => {
-    const { watch, members } = room(SUMMARY_MEMBERS_MAX + 5)
-    const told = watch.summary('lobby', members.length, members, 1)
-    expect(told.members).toBe(SUMMARY_MEMBERS_MAX + 5)
-    expect(told.regions).toHaveLength(SUMMARY_MEMBERS_MAX)
-    expect(told.ids).toHaveLength(32 * SUMMARY_MEMBERS_MAX)
+  it('room monitor: reports the size of a very large room, but lists only some of its members', () => {
+    const { watch, members } = room(LISTED_MEMBERS_MAX + 5)
+    const { gauges, detail } = watch.report(members, 1)
+    expect(gauges).toEqual({ size: LISTED_MEMBERS_MAX + 5 })
+    expect((detail as RoomDetail).members).toHaveLength(LISTED_MEMBERS_MAX)
   })
 })
 
@@ -121,7 +90,7 @@ describe('links', () => {
 
   it('reported link: is one-sided if only one end reports it', () => {
     const { says, links } = room(3)
-    says(2, [link(1, true, 3), link(1, true, 3), link(1, false, 3)])
+    says(2, [link(1, true, 3), link(1, true, 3), link(1, true, 3)])
     expect(links()).toEqual([{ a: 1, b: 2, path: 'direct', rttMs: 3, oneSided: true }])
   })
 
@@ -138,7 +107,7 @@ describe('links', () => {
     expect(links(1_000 + 3 * EVERY_MS)).toHaveLength(1)
     expect(links(1_001 + 3 * EVERY_MS)).toEqual([])
     says(0, [link(1, true)], 10 * EVERY_MS)
-    watch.left(100)
+    watch.members.delete(100)
     expect(links(10 * EVERY_MS)).toEqual([])
   })
 })
@@ -154,10 +123,15 @@ describe('reports of a member', () => {
 
   it('room monitor: limits the number of messages that one member can report', () => {
     const { watch, members } = room(2)
-    watch.hear(100, { ...SILENT, delivered: 0, failed: 0xffff_ffff }, 1)
-    watch.hear(101, { ...SILENT, delivered: 3 * REPORT_MESSAGES_MAX, failed: REPORT_MESSAGES_MAX }, 1)
-    const { counts } = watch.summary('lobby', 2, members, 2)
-    expect(counts.failed).toBeCloseTo(1.25 * REPORT_MESSAGES_MAX)
-    expect(counts.delivered).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
+    watch.receive(100, 'weur', { ...SILENT, delivered: 0, failed: 0xffff_ffff }, 1)
+    watch.receive(
+      101,
+      'weur',
+      { ...SILENT, delivered: 3 * REPORT_MESSAGES_MAX, failed: REPORT_MESSAGES_MAX },
+      1,
+    )
+    const { counts } = watch.report(members, EVERY_MS)
+    expect(counts?.['undelivered weur']).toBeCloseTo(1.25 * REPORT_MESSAGES_MAX)
+    expect(counts?.['delivered weur']).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
   })
 })

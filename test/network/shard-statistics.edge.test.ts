@@ -1,34 +1,24 @@
 // Statistics about the DHT shards of a network: in /network/health, after objects were evicted, and
 // for a peer that floods a shard.
 
-import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
-import { env } from 'cloudflare:workers'
+import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { OFFENCE_LISTED_AT, OFFENCE_WEIGHTS } from '../../protocol/blacklist/limits.ts'
-import { registryObjectName } from '../../protocol/core/registries.ts'
-import { REPORT_AFTER_WAKING_MS } from '../../protocol/core/report-period.ts'
 import { SHARD_CALL_REQUESTS_MAX } from '../../protocol/dht/shard/limits.ts'
-import { registryOfShard } from '../../protocol/dht/shard/monitor.ts'
+import { READS_REPORTED_AFTER_MS } from '../../protocol/dht/shard/monitor.ts'
 import { listingOf } from '../blacklist/listings.edge.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { newPeer, putValue, randomBytes } from '../dht/http.edge.ts'
 import { keyOf, peerOf, signedOf, valueRecord } from '../dht/sample-records.ts'
 import { askShard, shardObject } from '../dht/shard-objects.edge.ts'
-import { health } from './network.edge.ts'
+import { metricsObject, service } from './network.edge.ts'
 
-const registries = (env as unknown as { readonly REGISTRIES: DurableObjectNamespace }).REGISTRIES
-const registryFor = (network: string, prefix: string) =>
-  registries.getByName(registryObjectName(network, registryOfShard(prefix)))
+const health = async (network: string) => (await service.status(network)).health
 
 const put = (at: number, prefix: string, owner = peerOf(1)) =>
   ({ kind: 'put', record: valueRecord(keyOf(at, prefix)), owner }) as const
 
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 20_000 })
-
-const rowsOf = (registry: DurableObjectStub) =>
-  runInDurableObject(registry, (_, { storage }) =>
-    storage.sql.exec<{ name: string }>('SELECT name FROM shards').toArray(),
-  )
 
 describe('DHT statistics', () => {
   it('GET /network/health: has the records, requests and refusals of the DHT', async () => {
@@ -69,32 +59,26 @@ describe('DHT statistics', () => {
     )
   })
 
-  it('registry: asks its shards again after it was evicted, and stores one row for each', async () => {
+  it('DHT metrics: stay right when the shard and the metrics service are evicted', async () => {
     const [network, prefix] = ['dht-moved', '1100']
     await askShard(network, prefix, put(1, prefix))
-    const registry = registryFor(network, prefix)
-    await eventually(async () => expect(await rowsOf(registry)).toEqual([{ name: `/${prefix}` }]))
-    await evictDurableObject(registry)
+    await eventually(async () => expect((await health(network)).dht.records).toBe(1))
+    await evictDurableObject(metricsObject())
     expect((await health(network)).dht).toMatchObject({ shards: 1, records: 1, behind: 0 })
     await evictDurableObject(shardObject(network, prefix))
     await askShard(network, prefix, put(2, prefix))
     await eventually(async () => expect((await health(network)).dht).toMatchObject({ records: 2 }))
-    expect(await rowsOf(registry)).toEqual([{ name: `/${prefix}` }])
   })
 
-  it('registry: stores nothing for a network that is only read', async () => {
+  it('DHT metrics: count reads, but no shard, in a network that is only read', async () => {
     const [network, prefix] = ['dht-looked-at', '0011']
     const get = { kind: 'get', key: keyOf(1, prefix) } as const
     await askShard(network, prefix, get)
     const now = Date.now.bind(Date)
-    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + REPORT_AFTER_WAKING_MS)
+    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + READS_REPORTED_AFTER_MS)
     await askShard(network, prefix, get)
-    clock.mockRestore()
     await eventually(async () => expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }))
-    const tables = await runInDurableObject(registryFor(network, prefix), (_, { storage }) =>
-      storage.sql.exec("SELECT name FROM sqlite_master WHERE name = 'shards'").toArray(),
-    )
-    expect(tables).toEqual([])
+    clock.mockRestore()
   })
 })
 

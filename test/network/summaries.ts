@@ -1,7 +1,8 @@
-// Room summaries for tests of registries: members with given ids, and links between them.
+// Reports of rooms for tests: members with given ids, and links between them.
 
-import { type LinkState, packEnds, packLink, type RoomSummary } from '../../protocol/network/room-summary.ts'
-import { NO_TRAFFIC, type TrafficCounts } from '../../protocol/network/traffic-counts.ts'
+import type { Metrics } from '../../protocol/core/metrics.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { Path, RegionName, ReportedRoom } from '../../protocol/network/topology.ts'
 
 /** Returns the id of a peer. Ids are evenly spread, as hashes are, and depend only on the number. */
 export function idOf(number: number): Uint8Array {
@@ -13,35 +14,37 @@ export function idOf(number: number): Uint8Array {
   return id
 }
 
-export type TestLink = readonly [a: number, b: number, state?: Partial<LinkState>]
+export type TestLink = readonly [
+  a: number,
+  b: number,
+  state?: { path?: Path; rttMs?: number; oneSided?: boolean },
+]
 
 export interface TestRoom {
   readonly room?: string
   readonly members?: readonly number[]
-  readonly regions?: readonly number[]
+  readonly regions?: readonly RegionName[]
   readonly links?: readonly TestLink[]
-  readonly counts?: Partial<TrafficCounts>
-  readonly fromMs?: number
-  readonly atMs?: number
+  readonly counts?: Metrics
 }
 
-export function summaryOf({ room = 'lobby', members = [], ...rest }: TestRoom = {}): RoomSummary {
-  const { regions = members.map(() => 0), links = [], counts = {}, atMs = 0, fromMs = atMs } = rest
-  return {
-    room,
-    fromMs,
-    atMs,
-    members: members.length,
-    ids: Uint8Array.from(members.flatMap((number) => [...idOf(number)])),
-    regions: Uint8Array.from(regions),
-    sinceMs: Float64Array.from(members, (_, at) => 1_000 + at),
-    native: Uint8Array.from(members, () => 1),
-    links: Uint32Array.from(
-      links.flatMap(([a, b, state]) => [
-        packEnds(a, b),
-        packLink({ path: 'direct', rttMs: 20, oneSided: false, ...state }),
-      ]),
-    ),
-    counts: { ...NO_TRAFFIC, ...counts },
+export function summaryOf(of: TestRoom = {}): ReportedRoom & { readonly counts: Metrics } {
+  const { room: name = 'lobby', members = [], regions = [], links = [], counts = {} } = of
+  const detail: ReportedRoom['detail'] = {
+    size: members.length,
+    members: members.map((number, at) => [
+      peerIdText(idOf(number)),
+      regions[at] ?? 'unknown',
+      1_000 + at,
+      true,
+    ]),
+    links: links.map(([a, b, state]) => [
+      a,
+      b,
+      state?.path ?? 'direct',
+      state?.rttMs ?? 20,
+      state?.oneSided ?? false,
+    ]),
   }
+  return { name, reportedAtMs: 9, detail, counts }
 }

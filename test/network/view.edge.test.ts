@@ -2,32 +2,28 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { EDGE_REGISTRY, registryObjectName } from '../../protocol/core/registries.ts'
 import { TOPOLOGY_LINKS_MAX, WATCH_FOR_MS } from '../../protocol/network/limits.ts'
-import { registryOfRoom } from '../../protocol/network/room-summary.ts'
-import type { Env, Namespace } from '../../workers/core/feature.ts'
-import type { RegistryStub } from '../../workers/network/registries.ts'
-import { Shared } from '../../workers/network/response-cache.ts'
 import { askWith } from '../core/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network.edge.ts'
 import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
-const bindings = env as unknown as Env & { readonly REGISTRIES: Namespace<RegistryStub> }
+const { BOOKKEEPERS } = env as unknown as BookkeeperEnv
 
-/** Returns a function that sends requests to an edge. `before` can replace each registry of that edge. */
-function edgeWith(before: (name: string, registry: RegistryStub) => RegistryStub) {
-  const getByName = (name: string) => {
-    const registry = bindings.REGISTRIES.getByName(name)
-    return name === EDGE_REGISTRY ? registry : before(name, registry)
-  }
+/** Returns a function that sends requests to an edge. `before` runs before each call of the metrics service. */
+function edgeWith(before: () => void) {
+  const getByName = (name: string) => ({
+    async run(method: string, args: readonly unknown[]) {
+      if (name === '#metrics') before()
+      return await BOOKKEEPERS.getByName(name).run(method, args)
+    },
+  })
   return (path: string, settings = {}) =>
-    askWith({ REGISTRIES: { getByName }, ...settings }, `${ORIGIN}${path}`)
+    askWith({ BOOKKEEPERS: { getByName }, ...settings }, `${ORIGIN}${path}`)
 }
-
-const bodyOf = async (answer: Promise<Response>) => (await (await answer).json()) as Record<string, unknown>
 
 describe('without the admin token', () => {
   it('network view: shows totals, and no peer, room or link', async () => {
@@ -109,42 +105,29 @@ describe('a large network', () => {
   })
 })
 
-describe('registries that do not answer', () => {
-  it('network health: is partial if one registry fails', async () => {
-    const network = 'partial'
-    await tell(network, summaryOf({ room: 'lobby', members: [1, 2] }))
+describe('shared answers', () => {
+  it('network health: fails if the metrics service does, and asks it once for all callers', async () => {
     let asked = 0
-    const broken = edgeWith((_, registry) => {
+    const broken = edgeWith(() => {
       asked++
-      const fails = async () => Promise.reject(new Error('down'))
-      return asked % 16 === 0 ? ({ figures: fails } as unknown as RegistryStub) : registry
+      throw new Error('down')
     })
-    const body = await bodyOf(broken(`/network/health?network=${network}`))
-    expect(body.partial).toBe(true)
-    expect(body.reasons).toContain('1 of 16 registries did not answer: what they know is missing here.')
-  })
-
-  it('network health: marks only the mail figures as partial if just these are missing', async () => {
-    const mailless = edgeWith((_, registry) => {
-      const figures = async () => ({ view: (await registry.figures()).view })
-      return { figures } as unknown as RegistryStub
-    })
-    const body = await bodyOf(mailless('/network/health?network=mailless'))
-    expect(body).toMatchObject({ partial: false, mail: { mailboxes: 0, partial: true } })
-    expect(await health('mailless')).toMatchObject({ mail: { partial: false } })
-  })
-
-  it('network view: does not wait for registries that never answer', async () => {
-    const never = new Promise<never>(() => {})
-    const silent = edgeWith(
-      () => ({ figures: () => never, topology: () => never }) as unknown as RegistryStub,
+    const answers = await Promise.all(
+      Array.from({ length: 10 }, () => broken('/network/health?network=broken')),
     )
-    const [body, picture] = await Promise.all([
-      bodyOf(silent('/network/health?network=silent')),
-      bodyOf(silent('/network/topology?network=silent', { NETWORK_VIEW: 'open' })),
-    ])
-    expect(body).toMatchObject({ status: 'unknown', partial: true })
-    expect(picture).toMatchObject({ peers: [], partial: true })
+    expect([new Set(answers.map(({ status }) => status)), asked]).toEqual([new Set([500]), 1])
+  })
+
+  it('network health: is loaded again after 15 s', async () => {
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    onTestFinished(() => clock.mockRestore())
+    const peersAfter = async (ms: number) => {
+      clock.mockReturnValue(Date.now() + ms)
+      return (await health('aging')).peers
+    }
+    expect(await peersAfter(0)).toBe(0)
+    await tell('aging', summaryOf({ members: [1] }))
+    expect([await peersAfter(14_999), await peersAfter(1)]).toEqual([0, 1])
   })
 })
 
@@ -182,7 +165,7 @@ describe('GET /network/events', () => {
     await watched(
       async () => {
         const network = 'events'
-        await tell(network, summaryOf({ room: 'lobby', members: [1], regions: [4] }))
+        await tell(network, summaryOf({ room: 'lobby', members: [1], regions: ['weur'] }))
         const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`, asAdmin)
         expect(response.headers.get('Content-Type')).toMatch(/^text\/event-stream/)
         expect(response.headers.get('Cache-Control')).toBe('no-store')
@@ -193,10 +176,10 @@ describe('GET /network/events', () => {
         const more = summaryOf({
           room: 'annex',
           members: [1, 2],
-          regions: [4, 6],
-          counts: { refused: { flooding: 3 } },
+          regions: ['weur', 'apac'],
+          counts: { 'refused flooding': 3 },
         })
-        await tell(network, { ...more, fromMs: Date.now() - 10, atMs: Date.now() })
+        await tell(network, more)
         expect(await events.next('peer-joined')).toEqual({ id: peerIdText(idOf(2)), region: 'apac' })
         expect(await events.next('refusals')).toEqual({ flooding: 3 })
         await ask('/network/blacklist', {
@@ -221,8 +204,8 @@ describe('GET /network/events', () => {
         const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`)
         const events = new Events(response.body as ReadableStream<Uint8Array>)
         await events.next('health')
-        const annex = summaryOf({ room: 'annex', members: [2], counts: { refused: { flooding: 3 } } })
-        await tell(network, { ...annex, fromMs: Date.now() - 10, atMs: Date.now() })
+        const annex = summaryOf({ room: 'annex', members: [2], counts: { 'refused flooding': 3 } })
+        await tell(network, annex)
         // Refusals are the last event of a change.
         await events.next('refusals')
         expect([...events.names]).toEqual(['health', 'refusals'])
@@ -250,19 +233,16 @@ describe('GET /network/events', () => {
     expect((await attack()).status).toBe(200)
   })
 
-  it('network events: ask no registry before the client reads, or after it disconnects', async () => {
+  it('network events: do not ask the metrics service before the client reads, or after it disconnects', async () => {
     let asked = 0
-    const counting = edgeWith((_, registry) => {
-      asked++
-      return registry
-    })
+    const counting = edgeWith(() => void asked++)
     const { body } = await counting('/network/events?network=gone')
-    await new Promise((resolve) => setTimeout(resolve, 50))
+    await scheduler.wait(50)
     expect(asked).toBe(0)
     const events = new Events(body as ReadableStream<Uint8Array>)
     await events.next('health')
     const once = asked
-    expect(once).toBe(16)
+    expect(once).toBe(1)
     vi.useFakeTimers()
     try {
       const waiting = events.next('health').catch(() => 'over')
@@ -275,82 +255,6 @@ describe('GET /network/events', () => {
       vi.useRealTimers()
     }
     expect(asked).toBe(once)
-  })
-})
-
-describe('many readers of events', () => {
-  it('network events: ask registries once for all readers, and less often if they have no rooms', async () => {
-    await watched(
-      async () => {
-        const network = 'crowd'
-        await tell(network, summaryOf({ room: 'lobby', members: [1] }))
-        const busy = registryObjectName(network, registryOfRoom('lobby'))
-        const asked = new Map<string, number>()
-        const counting = edgeWith((name, registry) => {
-          const look = (peers: number) => {
-            asked.set(name, (asked.get(name) ?? 0) + 1)
-            return registry.look(peers)
-          }
-          return { look } as RegistryStub
-        })
-        const watcher = async () =>
-          new Events(
-            (await counting(`/network/events?network=${network}`)).body as ReadableStream<Uint8Array>,
-          )
-        const startMs = Date.now()
-        const first = await watcher()
-        await first.next('health')
-        const all = [first, ...(await Promise.all(Array.from({ length: 7 }, watcher)))]
-        const over = all.map((each) => each.next('never').catch(() => 'over'))
-        await vi.waitFor(() => expect(asked.get(busy)).toBeGreaterThanOrEqual(3), 30_000)
-        await Promise.all(all.map((each) => each.cancel()))
-        await Promise.all(over)
-        const others = [...asked].filter(([name]) => name !== busy)
-        // Answers are shared for 0.5 s. Those of registries without rooms are shared for 3 s.
-        const elapsedMs = Date.now() - startMs
-        expect(asked.get(busy)).toBeLessThanOrEqual(1 + elapsedMs / 500)
-        expect(others).toHaveLength(15)
-        expect(Math.max(...others.map(([, times]) => times))).toBeLessThanOrEqual(1 + elapsedMs / 3_000)
-      },
-      { REPORT_EVERY_MS: 60_000 / 5 },
-    )
-  })
-})
-
-describe('shared answers', () => {
-  const later = (ms: number) => vi.spyOn(Date, 'now').mockReturnValue(ms)
-
-  it('response cache: shares a fresh answer, and returns the old one while it loads another', async () => {
-    const shared = new Shared<number>(2, 100)
-    later(0)
-    expect(await shared.get('a', 10, async () => 1)).toBe(1)
-    later(9)
-    expect(await shared.get('a', 10, async () => 2)).toBe(1)
-    later(10)
-    let answer: (value: number) => void = () => {}
-    const asking = shared.get('a', 10, () => new Promise((resolve) => (answer = resolve)))
-    expect(await shared.get('a', 10, async () => 4)).toBe(1)
-    answer(3)
-    expect(await asking).toBe(3)
-    expect(await shared.get('a', 10, async () => 4)).toBe(3)
-    // While a request hangs, the others get the old value. After 100 ms, the next one loads the value again.
-    later(30)
-    void shared.get('a', 10, () => new Promise(() => {}))
-    later(129)
-    expect(await shared.get('a', 10, async () => 5)).toBe(3)
-    later(130)
-    expect(await shared.get('a', 10, async () => 5)).toBe(5)
-    vi.restoreAllMocks()
-  })
-
-  it('response cache: retries after an error, and evicts old answers', async () => {
-    const shared = new Shared<number>(2, 100)
-    const fails = () => Promise.reject(new Error('down'))
-    await expect(shared.get('a', 1e9, fails)).rejects.toThrow('down')
-    expect(await shared.get('a', 1e9, async () => 1)).toBe(1)
-    await shared.get('b', 1e9, async () => 2)
-    await shared.get('c', 1e9, async () => 3)
-    expect(await shared.get('a', 1e9, async () => 4)).toBe(4)
   })
 })
 

@@ -93,7 +93,7 @@ it('docs/operations.md: its secrets are valid, and a local edge says that it can
   expect(makers).toHaveLength(3)
   for (const command of makers)
     expect(parseSecret((await run(command.replace(/\| npx .*/, ''))).trim())).toBeDefined()
-  await run('curl -s "$EDGE/network/figures" -H "Authorization: Bearer $ADMIN_TOKEN"')
+  await run('curl -s "$EDGE/network/metrics" -H "Authorization: Bearer $ADMIN_TOKEN"')
   const rewind = commands
     .find((command) => command.includes('--at'))
     ?.replace(/--at .*/, `--at ${new Date(Date.now() - 60_000).toISOString()}`)

@@ -33,15 +33,11 @@ const POLICY = {
     // The socket in a tunnel passes the check of its own route.
     'POST /v1/tunnels',
     'POST /v1/tunnels/events',
-    'GET /network/events',
-    'GET /network/health',
-    'GET /network/queue/stats',
-    'GET /network/topology',
   ],
-  totals: [],
+  totals: ['GET /network/events', 'GET /network/health', 'GET /network/queue/stats', 'GET /network/topology'],
   viewer: [
     'GET /metrics',
-    'GET /network/figures',
+    'GET /network/metrics',
     'GET /network/peer/:id',
     'GET /network/private',
     'GET /network/topics',

@@ -40,7 +40,7 @@ async function passRequest(network: string, socket?: Uint8Array) {
   return { method: 'POST', body }
 }
 
-const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/figures')).body.alerts)
+const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metrics')).body.alerts)
 
 it('ADDRESSES: refuses denied addresses over HTTP and on sockets, but not at /health', () =>
   deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
@@ -147,10 +147,10 @@ it('CONNECTIONS_MAX: a full network gives no pass, admits peers with one, and op
     { CONNECTIONS_MAX: 5 },
   ))
 
-it('CONNECTIONS_MAX: gives no pass if the counters do not answer', async () => {
-  const broken = { getByName: () => ({ total: () => Promise.reject(new Error('gone')) }) }
+it('CONNECTIONS_MAX: gives no pass if the metrics service does not answer', async () => {
+  const broken = { getByName: () => ({ run: () => Promise.reject(new Error('gone')) }) }
   const answer = await askWith(
-    { CONNECTIONS_MAX: 5, CONNECTION_COUNTERS: broken },
+    { CONNECTIONS_MAX: 5, BOOKKEEPERS: broken },
     `${ORIGIN}/v1/passes?network=silent`,
     await passRequest('silent'),
   )

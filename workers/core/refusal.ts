@@ -4,7 +4,7 @@
 import type { Context } from 'hono'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { counters } from './metrics/counters.ts'
+import { countRefusal } from './metrics/counters.ts'
 
 export type ErrorStatus =
   | 400
@@ -76,7 +76,7 @@ export function refuse(c: Context, ...[status, code, message, options = {}]: Htt
     const known = SOCKET_CODES[code] ?? (code in REFUSAL ? (code as RefusalCode) : 'internal')
     return refuseUpgrade(c.req.raw, known, retryAfterMs, how ? message : detail)
   }
-  counters.refusals.add(`code="${code}",over="http"`)
+  countRefusal(code, 'http')
   if (retryAfterMs === 0) return c.json({ error: { code, message } }, status, headers)
   const retryAfter = { 'Retry-After': `${Math.ceil(retryAfterMs / 1_000)}` }
   return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
@@ -101,7 +101,7 @@ export function refuseUpgrade(
   retryAfterMs = 0,
   detail?: string,
 ): Response {
-  counters.refusals.add(`code="${code}",over="socket"`)
+  countRefusal(code, 'socket')
   const offered = request.headers.get('Sec-WebSocket-Protocol')?.split(',')[0]?.trim()
   const headers = offered === undefined ? {} : { 'Sec-WebSocket-Protocol': offered }
   const { 0: client, 1: server } = new WebSocketPair()

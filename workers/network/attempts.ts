@@ -1,10 +1,9 @@
-// Takes reports of direct attempts, and tells clients which attempts are hopeless. An isolate exchanges both with the registry of the
-// deployment at most once in a period, in the background. No request waits for the registry.
+// Takes reports of direct attempts, and tells clients which attempts are hopeless. An isolate exchanges both with the metrics service when
+// it sends its own report (isolate-report.ts), so no request waits for the service.
 
 import type { AttemptInfo } from '../../protocol/core/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/paths/nat.ts'
-import { type Attempt, kindsByProvider } from '../../protocol/network/attempts.ts'
 import { ATTEMPT_REPORT_BYTES_MAX, ATTEMPTS_WAITING_MAX } from '../../protocol/network/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -20,7 +19,7 @@ import {
   type TypeOf,
   text,
 } from '../core/schema.ts'
-import { edgeRegistry, reportPeriodMs } from './registries.ts'
+import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 import { makeTicket, originOf, readTicket } from './tickets.ts'
 
 const nat = oneOf(NAT_TYPES)
@@ -53,18 +52,12 @@ export const attemptsField = optional(
   ),
 )
 
-/** Shared by all requests of this isolate. */
-const waiting: Attempt[] = []
-let hopeless = kindsByProvider([])
-let exchangedAtMs = Number.NEGATIVE_INFINITY
-
 export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?: AttemptInfo }> {
   const tab = c.req.query('tab')
-  const origin = tab === undefined || reportPeriodMs(c) === 0 ? undefined : await originOf(c)
+  const origin = tab === undefined || reportPeriodMs(c.env) === 0 ? undefined : await originOf(c)
   if (tab === undefined || origin === undefined) return {}
-  exchangeIfDue(c)
   const ticket = await makeTicket(c, origin, tab)
-  return { attempts: { ticket, hopeless: [...(hopeless.get(origin.provider) ?? [])] } }
+  return { attempts: { ticket, hopeless: [...(directAttempts.hopeless.get(origin.provider) ?? [])] } }
 }
 
 async function report(c: EdgeContext): Promise<Response> {
@@ -73,7 +66,8 @@ async function report(c: EdgeContext): Promise<Response> {
   if (!peer)
     return refuse(c, 400, 'malformed', "the ticket must be the peer's, from its bootstrap of the last day")
   const own = await originOf(c)
-  if (own !== undefined && reportPeriodMs(c) > 0) {
+  if (own !== undefined && reportPeriodMs(c.env) > 0) {
+    const { waiting } = directAttempts
     // One prefix must not fill the list.
     const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
     if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX)
@@ -84,21 +78,6 @@ async function report(c: EdgeContext): Promise<Response> {
         ],
         opened,
       })
-    exchangeIfDue(c)
   }
   return c.body(null, 204)
-}
-
-/** If the registry does not answer, the reports are lost, and no attempt counts as hopeless. */
-function exchangeIfDue(c: EdgeContext): void {
-  if (Date.now() - exchangedAtMs < reportPeriodMs(c)) return
-  exchangedAtMs = Date.now()
-  const pairs = edgeRegistry(c)
-    .reportAttempts(waiting.splice(0))
-    .catch(() => [])
-  c.executionCtx.waitUntil(
-    pairs.then((known) => {
-      hopeless = kindsByProvider(known)
-    }),
-  )
 }

@@ -2,28 +2,29 @@
 // reads. So a watcher keeps no Durable Object awake.
 
 import type { Listing } from '../../protocol/blacklist/types.ts'
-import { WATCH_EVERY_MS, WATCH_FOR_MS, WATCH_PEERS_MAX } from '../../protocol/network/limits.ts'
-import { regionName } from '../../protocol/network/room-summary.ts'
-import { mergeTopologies } from '../../protocol/network/topology.ts'
-import { addCounts } from '../../protocol/network/traffic-counts.ts'
+import type { NetworkHealth } from '../../protocol/network/health.ts'
+import { WATCH_FOR_MS } from '../../protocol/network/limits.ts'
 import { blacklistOf } from '../blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
-import { type HealthBody, healthBody } from './health.ts'
-import { takeSnapshot, watchEveryMs } from './snapshots.ts'
+import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
 import { countStream } from './stream-limit.ts'
-import { maySeePeers, peerIdsOf, WHO_SEES } from './topology.ts'
+import { sharedTopology } from './topology.ts'
 
 const RETRY_MS = 3_000
+/** The stream compares snapshots at most this often, however short the reporting period is. */
+const WATCH_EVERY_MIN_MS = 1_000
+/** Peers whose joins and leaves a stream reports. */
+const WATCH_PEERS_MAX = 500
 
 const EVENTS = `${WHO_SEES}
 
-The edge looks every ${WATCH_EVERY_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below a minute. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
+The edge looks every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
 browsers then reconnect. Ids of events count from 1 in each stream. Data is JSON:
 
 - \`health\`: first, and whenever it changes. As in GET /network/health, without \`mail\` and \`history\`
-- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, of at most ${WATCH_PEERS_MAX} peers, and only while all registries answer
+- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, of at most ${WATCH_PEERS_MAX} peers
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
 
@@ -32,11 +33,11 @@ Callers that see only totals get \`health\` and \`refusals\`. A stream counts as
 export const eventRoutes: Routes = {
   'GET /network/events': {
     summary: 'Follow the changes of a network as server-sent events',
-    access: 'public',
+    access: 'viewerIfClosed',
     description: EVENTS,
     query: { network: networkName },
     answers: { 200: { description: 'The stream', content: { 'text/event-stream': text() } } },
-    errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
+    errors: ADMIN_ERRORS,
     handler: networkEvents,
   },
 }
@@ -67,18 +68,16 @@ interface WatchedNetwork {
 }
 
 interface Snapshot {
-  readonly health: HealthBody
+  readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
   /** The regions of peers, by PeerId. */
   readonly peers: ReadonlyMap<string, string>
   readonly listed: ReadonlyMap<string, Listing>
-  /** True if a registry did not answer. Then missing peers may still be there. */
-  readonly partial: boolean
 }
 
 /** Asks for changes only while a client reads. */
 function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder()
-  const everyMs = watchEveryMs(watched.c)
+  const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
   const endAtMs = Date.now() + WATCH_FOR_MS
   let events = 0
   let before: Snapshot | undefined
@@ -116,59 +115,33 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
 
 async function look({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   const network = c.get('network')
-  const snapshots = await takeSnapshot(c, network)
-  const answered = snapshots.filter((each) => each !== undefined)
-  const topology = mergeTopologies(
-    answered.map((each) => each.topology),
-    WATCH_PEERS_MAX,
-  )
-  const names = maySee ? peerIdsOf(topology) : []
-  const listings = maySee ? await blacklistOf(c, c.get('network')).listings() : []
+  const { mail: _, history: __, ...health } = (await statusOf(c, network)).health
+  const peers = maySee ? (await sharedTopology(c, WATCH_PEERS_MAX)).peers : []
+  const listings = maySee ? await blacklistOf(c, network).listings() : []
   return {
-    health: healthBody(
-      c,
-      network,
-      answered.map(({ view }) => view),
-    ),
-    peers: new Map(names.map((name, at) => [name, regionName(topology.regions[at] ?? 0)])),
+    health: { network, ...health },
+    peers: new Map(peers.map(({ id, region }) => [id, region])),
     listed: new Map(listings.map((listing) => [listing.id as string, listing])),
-    partial: answered.length < snapshots.length,
   }
 }
 
 type Change = readonly [event: string, data: unknown]
 
-export function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
-  const events: Change[] = []
-  const { history: _, atMs, ...health } = now.health
-  if (before === undefined || differs(before.health, now.health)) events.push(['health', { atMs, ...health }])
-  if (before === undefined) return events
-  // If a registry did not answer, its peers are missing, but may still be there. So joins and leaves are not reported.
-  if (!before.partial && !now.partial) events.push(...peerChanges(before, now))
-  const more = moreRefusals(before.health.refusals, now.health.refusals)
-  if (Object.keys(more).length > 0) events.push(['refusals', more])
-  return events
-}
-
-function peerChanges(before: Snapshot, now: Snapshot): readonly Change[] {
-  const events: Change[] = []
+function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
+  if (before === undefined) return [['health', now.health]]
+  const [was, is] = [before, now].map(({ health }) => JSON.stringify({ ...health, atMs: 0 }))
+  const events: Change[] = was === is ? [] : [['health', now.health]]
   for (const [id, region] of now.peers)
     if (!before.peers.has(id)) events.push(['peer-joined', { id, region }])
   for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
   for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
   for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
+  // A count that has fallen only means that old refusals have left the window.
+  const more = Object.entries(now.health.refusals)
+    .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
+    .filter(([, count]) => count > 0)
+  if (more.length > 0) events.push(['refusals', Object.fromEntries(more)])
   return events
-}
-
-function differs(a: HealthBody, b: HealthBody): boolean {
-  const plain = ({ atMs: _, history: __, ...rest }: HealthBody) => JSON.stringify(rest)
-  return plain(a) !== plain(b)
-}
-
-/** Returns the increases. Decreases only mean that old refusals have left the time window. */
-function moreRefusals(before: HealthBody['refusals'], now: HealthBody['refusals']): Record<string, number> {
-  const minus = Object.fromEntries(Object.entries(before).map(([code, count]) => [code, -count]))
-  return Object.fromEntries(Object.entries(addCounts(now, minus)).filter(([, count]) => count > 0))
 }
 
 /** Resolves after this time, or earlier if the function is called that `stoppable` gets. */

@@ -5,20 +5,18 @@ import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { described, ms, text } from '../core/schema.ts'
 import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'
 import { eventRoutes } from './event-stream.ts'
-import { ALERT_URL, figureRoutes } from './figure-routes.ts'
 import { healthRoutes } from './health.ts'
-import { countExchange } from './isolate-figures.ts'
-import { writeNetworks } from './metrics.ts'
-import { reportPeriodMs } from './registries.ts'
+import { countExchange, reportPeriodMs } from './isolate-report.ts'
+import { ALERT_URL, operationRoutes } from './operations.ts'
+import { writeNetworks } from './prometheus.ts'
 import { topologyRoutes } from './topology.ts'
 
-export { raiseAlert } from './isolate-figures.ts'
+export { raiseAlert, reportPeriodMs } from './isolate-report.ts'
 
 export const network: EdgeFeature = {
   name: 'network',
-  objects: { REGISTRIES: 'NetworkRegistry' },
   settings: { REPORT_EVERY_MS: REPORT_SETTING, ALERT_URL },
-  routes: { ...healthRoutes, ...topologyRoutes, ...eventRoutes, ...attemptRoutes, ...figureRoutes },
+  routes: { ...healthRoutes, ...topologyRoutes, ...eventRoutes, ...attemptRoutes, ...operationRoutes },
   answered: countExchange,
   metrics: (c, page, networks) => writeNetworks(c as EdgeContext, page, networks),
   bootstrap: {
@@ -27,6 +25,6 @@ export const network: EdgeFeature = {
       reportEveryMs: described('How often clients report their links. 0: never', ms),
       attempts: attemptsField,
     },
-    answer: async (c) => ({ reportEveryMs: reportPeriodMs(c), ...(await attemptInfo(c)) }),
+    answer: async (c) => ({ reportEveryMs: reportPeriodMs(c.env), ...(await attemptInfo(c)) }),
   },
 }

@@ -1,12 +1,9 @@
 // The topology of a network: its peers and the links between them, up to a limit. Also finds a single peer.
 
-import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/network/limits.ts'
-import { idAt, NATIVE, regionName, unpackLink } from '../../protocol/network/room-summary.ts'
-import { mergeTopologies, type TopologyPart } from '../../protocol/network/topology.ts'
+import { metricsService } from '../../protocol/network/service.ts'
 import { blacklistOf, Listing } from '../blacklist/index.ts'
-import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import {
@@ -27,23 +24,10 @@ import {
   type TypeOf,
   text,
 } from '../core/schema.ts'
-import { partial, region, rttMs } from './health.ts'
-import { askRegistries, soon } from './registries.ts'
+import { region, rttMs } from './health.ts'
+import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 
-export const WHO_SEES = `Callers with the ADMIN_TOKEN see peers, rooms and links, and so does everybody if NETWORK_VIEW is \`open\`. Others see
-only totals, as in GET /network/health. A wrong token is refused.`
-
-/** Returns true if the caller may see single peers. Even without ids, their times of joining would identify them. */
-export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
-  if (isViewOpen(c)) return true
-  if (c.req.header('Authorization') === undefined) return false
-  return (await refuseUnlessAdmin(c)) ?? true
-}
-
-export function peerIdsOf({ ids, peerRooms }: TopologyPart): readonly string[] {
-  return peerRooms.map((_, at) => peerIdText(idAt(ids, at)))
-}
-
+const partial = described('Always false. If the metrics service does not answer, the request fails', flag)
 const linkPath = oneOf(['direct', 'relay'])
 const native = 'Its cryptography is that of the platform'
 
@@ -102,7 +86,7 @@ const Peer = object(
 export const topologyRoutes: Routes = {
   'GET /network/topology': {
     summary: 'Peers, rooms and links of a network, up to a limit',
-    access: 'public',
+    access: 'viewerIfClosed',
     description: WHO_SEES,
     query: {
       network: networkName,
@@ -112,7 +96,7 @@ export const topologyRoutes: Routes = {
       ),
     },
     answers: { 200: json('As rooms reported them lately', Topology) },
-    errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
+    errors: ADMIN_ERRORS,
     handler: networkTopology,
   },
   'GET /network/peer/:id': {
@@ -130,7 +114,6 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 const RESTRICTED = {
   restricted: true,
   truncated: false,
-  partial: false,
   peers: [],
   rooms: [],
   links: [],
@@ -141,67 +124,26 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const maySee = await maySeePeers(c)
   if (maySee instanceof Response) return maySee
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
-  const picture = maySee ? topologyBody(await askTopology(c, limit)) : RESTRICTED
-  const body: TypeOf<typeof Topology> = { network, atMs, ...picture }
+  const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
+  const body: TypeOf<typeof Topology> = { network, atMs, partial: false, ...topology }
   return c.json(body, 200, NO_STORE)
+}
+
+export function sharedTopology(c: EdgeContext, limit: number) {
+  const network = c.get('network')
+  return shared(c, `topology/${limit}/${network}`, () => metricsService(c.env).topology(network, limit))
 }
 
 async function networkPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const id = c.req.param('id') ?? ''
   const peer = parsePeerId(id)
-  const [{ answers, missing }, listed] = await Promise.all([
-    askRegistries(c, network, (registry) => registry.peer(peer)),
-    soon(() => blacklistOf(c, network).listing(peer)),
+  const [found, blacklisted = null] = await Promise.all([
+    metricsService(c.env).peer(network, id),
+    blacklistOf(c, network).listing(peer),
   ])
-  const places = answers.flat()
-  if (places.length === 0 && listed?.value === undefined)
-    return refuse(c, 404, 'no-such-peer', 'no room reported this peer lately')
-  const body: TypeOf<typeof Peer> = {
-    network,
-    id,
-    partial: missing > 0 || listed === undefined,
-    seenAtMs: places.length === 0 ? null : Math.max(...places.map(({ seenAtMs }) => seenAtMs)),
-    region: places.find(({ region }) => region !== 'unknown')?.region ?? 'unknown',
-    native: places.find(({ native }) => native !== null)?.native ?? null,
-    rooms: places.map(({ room, sinceMs }) => ({ name: room, sinceMs })),
-    links: places.flatMap(({ links }) =>
-      links.map(({ peer, ...link }) => ({ peer: peerIdText(peer), ...link })),
-    ),
-    blacklisted: listed?.value ?? null,
-  }
+  if (found.seenAtMs === null && blacklisted === null)
+    return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
+  const body: TypeOf<typeof Peer> = { network, id, partial: false, ...found, blacklisted }
   return c.json(body, 200, NO_STORE)
-}
-
-interface Picture {
-  readonly topology: TopologyPart
-  readonly missing: number
-}
-
-async function askTopology(c: EdgeContext, limit: number): Promise<Picture> {
-  const { answers, missing } = await askRegistries(c, c.get('network'), (registry) =>
-    registry.topology(limit),
-  )
-  return { topology: mergeTopologies(answers, limit), missing }
-}
-
-function topologyBody({ topology, missing }: Picture): Omit<TypeOf<typeof Topology>, 'network' | 'atMs'> {
-  const { regions, sinceMs, native, peerRooms, rooms, links, truncated } = topology
-  return {
-    truncated,
-    partial: missing > 0,
-    peers: peerIdsOf(topology).map((id, at) => ({
-      id,
-      region: regionName(regions[at] ?? 0),
-      rooms: peerRooms[at] ?? [],
-      sinceMs: sinceMs[at] ?? 0,
-      ...(native[at] === NATIVE.unknown ? {} : { native: native[at] === NATIVE.yes }),
-    })),
-    rooms: rooms.map(({ name, members, region }, id) => ({ id, name, members, region })),
-    links: Array.from({ length: links.length / 3 }, (_, at) => {
-      const [a = 0, b = 0, packed = 0] = links.subarray(3 * at, 3 * at + 3)
-      const { path, rttMs, oneSided } = unpackLink(packed)
-      return { a, b, path, rttMs, ...(oneSided ? { oneSided } : {}) }
-    }),
-  }
 }

@@ -10,7 +10,6 @@ import { protectionSettings } from './settings.ts'
 
 export const protection: EdgeFeature = {
   name: 'protection',
-  objects: { CONNECTION_COUNTERS: 'ConnectionCounter' },
   settings: PROTECTION_SETTINGS,
   // Monitoring may come from anywhere.
   filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),

@@ -38,7 +38,7 @@ const query = {
 
 export const topics: EdgeFeature = {
   name: 'topics',
-  objects: { TOPIC_RELAYS: 'TopicRelay', TOPIC_REGISTRIES: 'TopicRegistry' },
+  objects: { TOPIC_RELAYS: 'TopicRelay' },
   settings: TOPIC_SETTINGS,
   routes: {
     ...socketRoute('/v1/topics/:room', {

@@ -1,14 +1,10 @@
 // Lists the topics of a network, for the dashboard.
 
-import { TOPICS_LISTED_MAX, type TopicSummary } from '../../protocol/topics/summary.ts'
-import type { Env, Namespace, Route } from '../core/feature.ts'
+import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
+import { METRICS_SERVICE, type SourceService } from '../../protocol/core/metrics.ts'
+import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
+import type { Route } from '../core/feature.ts'
 import { count, described, flag, json, list, ms, networkName, object, text } from '../core/schema.ts'
-
-interface Bindings extends Env {
-  readonly TOPIC_REGISTRIES: Namespace<{
-    list(): Promise<{ topics: readonly TopicSummary[]; total: number }>
-  }>
-}
 
 const Topic = object(
   {
@@ -31,7 +27,8 @@ export const topicListRoute: Route = {
     200: json(`The ${TOPICS_LISTED_MAX} largest`, object({ atMs: ms, total: count, topics: list(Topic) })),
   },
   async handler(c) {
-    const { topics, total } = await (c.env as Bindings).TOPIC_REGISTRIES.getByName(c.get('network')).list()
+    const service = bookkeeper<SourceService>(c.env, METRICS_SERVICE)
+    const { details: topics, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
     return c.json({ atMs: Date.now(), total, topics }, 200, { 'Cache-Control': 'no-store' })
   },
 }

@@ -2,8 +2,8 @@
 // a thousand peers with six thousand links fit into one frame.
 
 import { polygonHull } from 'd3-polygon'
-import type { Topology, TopologyLink } from '../../edge/responses.ts'
 import { sanitize } from '../../untrusted-text.ts'
+import type { Topology, TopologyLink } from '../responses.ts'
 import type { Palette } from './palette.ts'
 
 export interface View {

@@ -4,7 +4,7 @@
 import { select } from 'd3-selection'
 import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
 import { make } from '../../dom.ts'
-import type { Topology, TopologyLink } from '../../edge/responses.ts'
+import type { Topology, TopologyLink } from '../responses.ts'
 import { draw, type Emphasis, hullsOf, linkGroups, radiusAt, type Scene } from './canvas-renderer.ts'
 import { type Palette, paletteOf } from './palette.ts'
 import type { LayoutTask, LayoutUpdate } from './worker-messages.ts'
@@ -82,7 +82,7 @@ export class GraphView {
     const task: LayoutTask = {
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
-      roomIds: rooms.map(({ id }) => id),
+      roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
       still: this.#calm.matches,
     }
@@ -259,5 +259,5 @@ function sceneOf(topology: Topology, positions: Float32Array): Scene {
 function shapeOf({ peers, rooms, links }: Topology): string {
   const who = peers.map(({ id, rooms }) => `${id} ${rooms.join(' ')}`)
   const pairs = links.map(({ a, b }) => `${a} ${b}`)
-  return [who.join(','), rooms.map(({ id }) => id).join(','), pairs.join(',')].join('|')
+  return [who.join(','), rooms.map(({ name }) => name).join(','), pairs.join(',')].join('|')
 }

@@ -2,6 +2,7 @@
 // deletes envelopes (types.ts). `accepted` is computed from the deleted and the stored envelopes. If the object stops, it loses the
 // deliveries, repeated puts and refusals since the last deletion.
 
+import { addMetric, type Metrics } from '../../core/metrics.ts'
 import { PRIORITIES, type Priority } from '../../core/priority-queue.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../frame-types.ts'
 
@@ -35,16 +36,21 @@ function noCounts() {
 
 export const NO_MAIL_COUNTS: MailCounts = noCounts()
 
-export function addTally(a: MailCounts, b: MailCounts): MailCounts {
-  const sum = noCounts()
-  for (const each of [a, b]) {
-    for (const event of ENVELOPE_EVENTS)
-      for (const priority of PRIORITIES) sum[event][priority] += each[event][priority]
-    for (const reason in MAIL_REFUSAL)
-      sum.refused[reason as MailRefusal] += each.refused[reason as MailRefusal]
-    sum.known += each.known
-  }
-  return sum
+/** Returns what a mailbox reports to the metrics service. Routes show only the sum of all mailboxes, which reveals nothing about an owner. */
+export function mailboxGauges(
+  counts: MailCounts,
+  {
+    bytes,
+    byPriority: depth,
+    oldestHour,
+  }: { bytes: number; byPriority: ByPriority; oldestHour: number | undefined },
+): Metrics {
+  const { known, ...byLabel } = counts
+  const gauges = { bytes, known }
+  for (const [kind, values] of Object.entries({ ...byLabel, depth }))
+    for (const [label, value] of Object.entries(values)) addMetric(gauges, `${kind} ${label}`, value)
+  if (oldestHour !== undefined) addMetric(gauges, `oldestHour ${oldestHour}`)
+  return gauges
 }
 
 type Counted = { readonly priority: Priority }
@@ -61,7 +67,7 @@ export class MailCounters {
     for (const { priority } of there) accepted[priority]++
   }
 
-  /** Number of events since the object started. The registry notifier compares it to detect changes. */
+  /** Number of events since the object started. The host compares it to detect changes. */
   get events(): number {
     return this.#events
   }
@@ -95,5 +101,13 @@ export class MailCounters {
 }
 
 function copyOf(counts: MailCounts): ReturnType<typeof noCounts> {
-  return addTally(counts, NO_MAIL_COUNTS) as ReturnType<typeof noCounts>
+  const { accepted, delivered, acknowledged, expired, known, refused } = counts
+  return {
+    accepted: { ...accepted },
+    delivered: { ...delivered },
+    acknowledged: { ...acknowledged },
+    expired: { ...expired },
+    known,
+    refused: { ...NO_MAIL_COUNTS.refused, ...refused },
+  }
 }

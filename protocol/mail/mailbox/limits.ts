@@ -52,16 +52,6 @@ export const MAILBOX_FULL_RETRY_MS = 60_000
 /** The pause after the store failed. Another attempt at once would probably fail too. */
 export const MAILBOX_STORE_RETRY_MS = 5_000
 
-/** A registry caches its totals for this long, because dashboards ask every few seconds. */
-export const REGISTRY_SUM_MS = 5_000
-/**
- * Mailboxes that a registry asks for one total. For the 16 registries of a network this is 4,096, which costs less than a tenth of a cent.
- * Above: the next total asks the others.
- */
-export const REGISTRY_ASKS_MAX = 256
-/** The registry asks a mailbox for its totals again after this time, because a report of a change may have been lost. */
-export const REGISTRY_TRUST_MS = 3_600_000
-
 /** Envelopes and bytes in flight to an owner: pushed, but not acknowledged. First the defaults, then the most that an owner can ask for. */
 export const MAILBOX_WINDOW_ENVELOPES = 64
 export const MAILBOX_WINDOW_BYTES = MIB

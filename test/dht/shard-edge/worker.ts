@@ -10,7 +10,6 @@ import type { Order, Orders, Outcome } from './commands.ts'
 export {
   Bookkeeper,
   DhtShard,
-  NetworkRegistry,
   RelayMailbox,
   SignalingRoom,
 } from '../../../workers/index.ts'

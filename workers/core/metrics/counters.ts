@@ -3,6 +3,7 @@
 import { BreakerTable } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
 import { CLASS_CALLS_MIN, OVERLOADED_LATE_SHARE } from '../../../protocol/core/circuit-breaker/limits.ts'
 import { LoadShedder } from '../../../protocol/core/circuit-breaker/load-shedding.ts'
+import { addMetric, type Metrics } from '../../../protocol/core/metrics.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
@@ -28,11 +29,24 @@ export const counters = {
   unlogged: new Counter(['']),
 } as const
 
-export const callLabels = (objectClass: string, end: CallEnd) => `class="${objectClass}",outcome="${end}"`
+/** Counts that this isolate has not yet reported to the metrics service. */
+export const unreported = { counts: {} as Metrics }
+
+export function countRefusal(code: string, over: 'http' | 'socket'): void {
+  counters.refusals.add(`code="${code}",over="${over}"`)
+  addMetric(unreported.counts, `refused ${code}`)
+}
+
+export function countCall(objectClass: string, end: CallEnd): void {
+  counters.calls.add(callLabels(objectClass, end))
+  if (end !== 'succeeded' && end !== 'refused') addMetric(unreported.counts, `failedClass ${objectClass}`)
+}
+
+const callLabels = (objectClass: string, end: CallEnd) => `class="${objectClass}",outcome="${end}"`
 
 const breakers = new Map<string, BreakerTable>()
 
-/** Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the figures. */
+/** Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the metrics. */
 export function breakersOf(objectClass: string): BreakerTable {
   let table = breakers.get(objectClass)
   if (table === undefined) {

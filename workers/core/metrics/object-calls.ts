@@ -9,7 +9,7 @@ import { TRACE_HEADER } from '../../../protocol/core/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
 import { within } from '../time-limit.ts'
-import { breakersOf, type CallEnd, callLabels, counters } from './counters.ts'
+import { breakersOf, type CallEnd, countCall, counters } from './counters.ts'
 import type { RequestMeter, Tracing } from './request-meter.ts'
 
 const METER = Symbol('meter')
@@ -88,7 +88,7 @@ async function call(made: CallMade, stub: object, args: readonly unknown[]): Pro
   // The health route must reach objects that fail, above all.
   const verdict = method === 'probe' ? undefined : breakersOf(objectClass).ask(name, beganAtMs)
   if (verdict?.pass === false) {
-    counters.calls.add(callLabels(objectClass, `open-${verdict.by}`))
+    countCall(objectClass, `open-${verdict.by}`)
     throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
   }
   const tracing = meter.begin()
@@ -141,7 +141,7 @@ function ended(
 ): void {
   const endedAtMs = Date.now()
   if (verdict !== undefined) breakersOf(objectClass).ended(verdict.call, OUTCOME[end], endedAtMs)
-  counters.calls.add(callLabels(objectClass, end))
+  countCall(objectClass, end)
   counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
   if (tracing === undefined) return
   const failed = OUTCOME[end] === 'failed'

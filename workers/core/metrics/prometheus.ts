@@ -6,7 +6,7 @@ import { LATENCY_BUCKETS } from '../../../protocol/core/trace/limits.ts'
 /** Labels as Prometheus writes them, such as `method="GET",route="/health"`. They are also the key of the value. */
 export type Labels = string
 
-type FigureType = 'counter' | 'gauge' | 'histogram'
+type MetricType = 'counter' | 'gauge' | 'histogram'
 
 /** Escapes the values, because the name of a network may contain anything. */
 export function labels(values: Readonly<Record<string, string | number>>): Labels {
@@ -61,7 +61,7 @@ export class Histogram {
   }
 }
 
-export class FiguresPage {
+export class MetricsPage {
   #text = ''
   readonly #common: Labels
 
@@ -103,7 +103,7 @@ export class FiguresPage {
     }
   }
 
-  #head(name: string, help: string, type: FigureType): void {
+  #head(name: string, help: string, type: MetricType): void {
     this.#text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`
   }
 

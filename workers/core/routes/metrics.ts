@@ -1,4 +1,4 @@
-// Returns the measurements of this isolate in the text format of Prometheus. Features add figures of the requested networks.
+// Returns the measurements of this isolate in the text format of Prometheus. Features add metrics of the requested networks.
 
 import { BREAKER_STATES, HEALTHS } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
 import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
@@ -8,7 +8,7 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { breakersOf, counters, isolate, objectClasses, shedding } from '../metrics/counters.ts'
-import { FiguresPage, type Labels, labels } from '../metrics/prometheus.ts'
+import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
 import { described, list, networkName, text } from '../schema.ts'
 
 const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -21,7 +21,7 @@ export const metricsRoutes: Routes = {
     access: 'viewer',
     query: {
       network: described(
-        `Adds figures of this network. Up to ${METRICS_NETWORKS_MAX} may be named`,
+        `Adds metrics of this network. Up to ${METRICS_NETWORKS_MAX} may be named`,
         list(networkName, { maxItems: METRICS_NETWORKS_MAX }),
       ),
     },
@@ -35,7 +35,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
   const networks = [...new Set(c.req.queries('network') ?? [])]
   const nowMs = Date.now()
   const { name, startedAtMs } = isolate()
-  const page = new FiguresPage(labels({ isolate: name }))
+  const page = new MetricsPage(labels({ isolate: name }))
   const build = labels({ version: VERSION, wire: WIRE_VERSION })
   page.gauge('waypost_build_info', 'What runs.', [[build, 1]])
   const started = startedAtMs / 1_000
@@ -48,7 +48,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
   return c.body(page.text, 200, { 'Content-Type': TYPE, 'Cache-Control': 'no-store' })
 }
 
-function writeRequests(page: FiguresPage): void {
+function writeRequests(page: MetricsPage): void {
   const { requests, durations, refusals, upgrades, shed, passes, exports, unlogged } = counters
   page.counter('waypost_http_requests_total', 'Requests answered, by the pattern of their route.', requests)
   page.histogram('waypost_http_request_duration_seconds', 'How long answers took.', durations)
@@ -65,7 +65,7 @@ function writeRequests(page: FiguresPage): void {
   page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
 }
 
-function writeObjects(page: FiguresPage, nowMs: number): void {
+function writeObjects(page: MetricsPage, nowMs: number): void {
   page.counter('waypost_object_calls_total', 'Calls of objects, by outcome.', counters.calls)
   page.histogram('waypost_object_call_duration_seconds', 'How long calls took.', counters.callDurations)
   const perClass = (values: (of: string) => Readonly<Record<string, number>>, label: string) =>

@@ -1,0 +1,78 @@
+// Sends the state of an object to the metrics service whenever it changes, and coalesces changes that come in quick succession.
+//
+// A timer keeps an object awake, and a second of that costs about as much as one report. So a few changes in a row are each sent at once.
+// Only an object that changes more than once a second waits, and the wait grows with the number of changes in its last report.
+
+import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/bookkeeper.ts'
+import {
+  METRICS_SERVICE,
+  type SourceId,
+  type SourceService,
+  type SourceState,
+} from '../../protocol/core/metrics.ts'
+import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
+import { EdgeObject } from './edge-object.ts'
+
+export interface MetricsEnv extends BookkeeperEnv, ReportSettings {}
+
+/** Each change in a report delays the following reports by this long. */
+const DELAY_PER_CHANGE_MS = 1_000
+/** This much delay is forgiven, so three reports in a row need no timer. */
+const DELAY_FREE_MS = 2_000
+/** A change reaches the service within this time, or within the reporting period if that is shorter. */
+const DELAY_MAX_MS = 30_000
+/** A failed report is sent again after each of these delays. After the last one, it waits for the next change. */
+const RETRY_MS = [1_000, 5_000]
+
+export class MetricsReporter {
+  /** The reporting period. It is 0 if metrics are turned off, and then nothing is sent. */
+  readonly everyMs: number
+  readonly #send: (state: SourceState) => Promise<void>
+  readonly #read: () => SourceState
+  #changes = 0
+  #delayedUntilMs = 0
+  #isSending = false
+
+  /** `read` is called for each report, and returns the state at that moment. */
+  constructor(env: MetricsEnv, source: SourceId, read: () => SourceState) {
+    const hasService = EdgeObject.features.some(({ services }) => services?.[METRICS_SERVICE])
+    this.everyMs = hasService ? reportEveryMs(env) : 0
+    this.#send = (state) => bookkeeper<SourceService>(env, METRICS_SERVICE).report(source, state)
+    this.#read = read
+  }
+
+  /** Schedules a report. A large source passes a `weight` above 1, so that it reports less often. */
+  changed(weight = 1): void {
+    this.#changes += weight
+    if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
+  }
+
+  /** Removes the source for good. Rejects if the service did not confirm that. */
+  async remove(): Promise<void> {
+    if (this.everyMs > 0) await this.#send({ gauges: undefined })
+  }
+
+  /** Only one report is under way at a time, so an older state cannot overwrite a newer one. */
+  async #sendChanges(): Promise<void> {
+    this.#isSending = true
+    for (let failures = 0; this.#changes > 0; ) {
+      const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
+      // Even without a delay, the event that caused the change ends first.
+      await (waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined)
+      const delayMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+      const nowMs = Date.now()
+      this.#delayedUntilMs = Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
+      this.#changes = 0
+      try {
+        await this.#send(this.#read())
+      } catch {
+        // No user waits for a report, so there is nobody to tell. The service's failure shows in /health and in the routes that read it.
+        const retryMs = RETRY_MS[failures++]
+        if (retryMs === undefined) break
+        this.#changes++
+        this.#delayedUntilMs = Date.now() + DELAY_FREE_MS + retryMs
+      }
+    }
+    this.#isSending = false
+  }
+}

@@ -1,0 +1,53 @@
+// The one format of the edge's metrics, and what objects send to the metrics service. protocol/network/README.md explains the whole
+// system. This part is in the core so that any feature can report without depending on the feature `network`, which hosts the service.
+
+/**
+ * Numbers by name. A name is a kind, optionally followed by a space and a label: `bytes`, `errors weur`. Metrics can always be added up,
+ * so the same format describes an isolate, a room, a network, a minute and a day.
+ */
+export type Metrics = Record<string, number>
+
+export const METRICS_SERVICE = 'metrics'
+
+export type SourceKind = 'room' | 'mailbox' | 'shard' | 'topic'
+
+/** What an object says about itself. Each report replaces the one before, so a lost report does no lasting harm. */
+export interface SourceState {
+  /** Current values, such as the members of a room. Undefined removes the source. */
+  readonly gauges: Metrics | undefined
+  /** JSON that is stored with the gauges, for what cannot be added up, such as the ids of the members. */
+  readonly detail?: unknown
+  /** The source is dropped if it does not report again within this time. By default it stays until it is removed. */
+  readonly lifetimeMs?: number
+  /** Events since the last report that had counts. They are added to the history. */
+  readonly counts?: Metrics | undefined
+}
+
+export interface SourceId {
+  readonly kind: SourceKind
+  readonly network: string
+  readonly name: string
+}
+
+/** The part of the metrics service that other features use. */
+export interface SourceService {
+  report(source: SourceId, state: SourceState): void
+  /** Returns the details of the sources with the largest gauge `size`, and the number of all sources of that kind. */
+  largest(kind: SourceKind, network: string, limit: number): { details: unknown[]; total: number }
+}
+
+export function addMetric(metrics: Metrics, name: string, by = 1): void {
+  if (by !== 0) metrics[name] = (metrics[name] ?? 0) + by
+}
+
+/** Adds `more` to `sum`, and returns `sum`. */
+export function addMetrics(sum: Metrics, more: Metrics): Metrics {
+  for (const [name, value] of Object.entries(more)) addMetric(sum, name, value)
+  return sum
+}
+
+export function sumMetrics(all: Iterable<Metrics>): Metrics {
+  const sum = {}
+  for (const each of all) addMetrics(sum, each)
+  return sum
+}

@@ -1,0 +1,80 @@
+// Reads sums and percentiles from metrics (protocol/core/metrics.ts).
+//
+// Round-trip times are stored as a histogram, because histograms can be added up and percentiles cannot. Each bucket is a quarter wider
+// than the one before, so a percentile is within an eighth of its real value. The bucket's number is the last word of the metric's name.
+
+import { addMetric, type Metrics } from '../core/metrics.ts'
+
+type Histogram = 'edgeRtt' | 'linkRtt'
+
+const FIRST_BUCKET_MS = 2
+const BUCKET_GROWTH = 1.25
+/** This bucket holds all round trips of 3.9 s and more. */
+const LAST_BUCKET = 35
+
+export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, ms: number): void {
+  const bucket = 1 + Math.floor(Math.log(ms / FIRST_BUCKET_MS) / Math.log(BUCKET_GROWTH))
+  addMetric(metrics, `${kind} ${label} ${Math.max(0, Math.min(LAST_BUCKET, bucket))}`)
+}
+
+/** Returns a percentile of one label or of all labels: 0.95 as `share` gives the p95. `ms` is null without samples. */
+export function percentileOf(metrics: Metrics, kind: Histogram, share: number, label?: string) {
+  const buckets = countsOf(metrics, label === undefined ? kind : `${kind} ${label}`)
+    .map(([name, count]) => ({ bucket: Number(name.split(' ').at(-1)), count }))
+    .sort((a, b) => a.bucket - b.bucket)
+  const samples = buckets.reduce((sum, { count }) => sum + count, 0)
+  let seen = 0
+  for (const { bucket, count } of buckets) {
+    seen += count
+    const middleMs = bucket === 0 ? 1 : FIRST_BUCKET_MS * BUCKET_GROWTH ** (bucket - 0.5)
+    if (seen >= samples * share) return { ms: Math.round(middleMs), samples }
+  }
+  return { ms: null, samples }
+}
+
+/** Returns the values of one kind by their labels, the largest first. */
+export function countsOf(metrics: Metrics, kind: string): [label: string, count: number][] {
+  return Object.entries(metrics)
+    .filter(([name]) => name.startsWith(`${kind} `))
+    .map(([name, count]): [string, number] => [name.slice(kind.length + 1), count])
+    .sort((a, b) => b[1] - a[1])
+}
+
+/** Returns the value of one label, or the sum of the whole kind. */
+export function countOf(metrics: Metrics, kind: string, label?: string): number {
+  if (label !== undefined) return metrics[`${kind} ${label}`] ?? 0
+  return countsOf(metrics, kind).reduce((sum, [, count]) => sum + count, metrics[kind] ?? 0)
+}
+
+/** Returns the first word of each label of these kinds, sorted and without duplicates. */
+export function labelsOf(metrics: Metrics, ...kinds: readonly string[]): string[] {
+  const labels = kinds.flatMap((kind) => countsOf(metrics, kind).map(([label]) => label.split(' ')[0] ?? ''))
+  return [...new Set(labels)].sort()
+}
+
+/** A rate is null if it has no samples. */
+export interface Rates {
+  readonly requests: number
+  readonly errors: number | null
+  readonly edgeRttMs: number | null
+  readonly availability: number | null
+  readonly loss: number | null
+}
+
+export const shareOf = (part: number, whole: number) => (whole === 0 ? null : Math.min(1, part / whole))
+
+/** Returns the rates of one region, or of all. */
+export function ratesOf(metrics: Metrics, region?: string): Rates {
+  const count = (kind: string) => countOf(metrics, kind, region)
+  const offline = shareOf(count('offlineMs'), count('watchedMs'))
+  return {
+    requests: count('requests'),
+    errors: shareOf(count('errors'), count('requests')),
+    edgeRttMs: percentileOf(metrics, 'edgeRtt', 0.95, region).ms,
+    availability: offline === null ? null : 1 - offline,
+    loss: shareOf(count('undelivered'), count('delivered') + count('undelivered')),
+  }
+}
+
+export const regionsOf = (metrics: Metrics) =>
+  labelsOf(metrics, 'requests', 'watchedMs', 'delivered', 'undelivered')

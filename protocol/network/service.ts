@@ -1,0 +1,30 @@
+// What the Worker can ask of the metrics service. Objects report to the same service through `SourceService` (protocol/core/metrics.ts).
+
+import { type BookkeeperEnv, bookkeeper } from '../core/bookkeeper.ts'
+import { METRICS_SERVICE, type Metrics } from '../core/metrics.ts'
+import type { Raised } from './alerts.ts'
+import type { Attempt } from './attempts.ts'
+import type { NetworkHealth, QueueStats } from './health.ts'
+import type { RangeName } from './limits.ts'
+import type { findPeer, Topology } from './topology.ts'
+import type { DeploymentView } from './view.ts'
+
+export interface NetworkStatus {
+  readonly health: NetworkHealth
+  readonly queues: QueueStats & { readonly staleMsMax: number }
+}
+
+export interface MetricsApi {
+  /** Takes what an isolate has collected since its last report. Returns the pairs between which direct attempts are hopeless. */
+  reportIsolate(counts: Metrics, attempts: readonly Attempt[]): string[]
+  raiseAlert(alert: Raised): void
+  status(network: string): NetworkStatus
+  /** Returns the members of all rooms. A peer counts once for each room. */
+  connections(network: string): number
+  topology(network: string, limit: number): Topology
+  peer(network: string, id: string): ReturnType<typeof findPeer>
+  /** Returns the metrics and alerts of all networks together, for the range that ends with the step of `untilMs`. */
+  deployment(range: RangeName, untilMs?: number): DeploymentView
+}
+
+export const metricsService = (env: BookkeeperEnv) => bookkeeper<MetricsApi>(env, METRICS_SERVICE)

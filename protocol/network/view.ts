@@ -1,0 +1,78 @@
+// Turns counts into what an operator reads: shares and percentiles, in total, by region and by cause.
+
+import { type Metrics, sumMetrics } from '../core/metrics.ts'
+import { goalsOf } from './goals.ts'
+import { MINUTE_MS, RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
+import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
+
+export interface Alerting {
+  readonly hasWebhook: boolean
+  readonly alerts: {
+    name: string
+    text: string
+    sinceMs: number
+    endedAtMs: number | null
+    isSent: boolean
+  }[]
+}
+
+/** The answer of GET /network/metrics. */
+export type DeploymentView = ReturnType<typeof rangeView> & Alerting
+
+/** `steps` has the counts of a range by the start of each step. */
+export function rangeView(
+  steps: Map<number, Metrics>,
+  range: RangeName,
+  fromMs: number,
+  everyMs: number,
+  nowMs: number,
+) {
+  const { stepMs, points: length } = RANGES[range]
+  // Clients report once per period, so their number is averaged over at least that time.
+  const averaged = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
+  const watched = Array.from({ length }, (_, step) =>
+    countOf(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),
+  )
+  const points = watched.map((_, step) => {
+    const atMs = fromMs + step * stepMs
+    const spanMs = averaged * Math.min(stepMs, Math.max(MINUTE_MS, nowMs - atMs))
+    const watchedMs = watched.slice(Math.max(0, step + 1 - averaged), step + 1).reduce((sum, ms) => sum + ms)
+    return { atMs, clients: watchedMs / spanMs, ...pointOf(steps.get(atMs) ?? {}) }
+  })
+  const total = sumMetrics(steps.values())
+  return { stepMs, points, goals: goalsOf(total), ...detailsOf(total) }
+}
+
+function pointOf(metrics: Metrics) {
+  const count = (kind: string, label?: string) => countOf(metrics, kind, label)
+  return {
+    ...ratesOf(metrics),
+    refused: count('refused'),
+    joins: count('joins'),
+    linkRttMs: percentileOf(metrics, 'linkRtt', 0.95).ms,
+    direct: shareOf(count('links', 'direct'), count('links')),
+  }
+}
+
+export function detailsOf(metrics: Metrics) {
+  const causes = (kind: string) => countsOf(metrics, kind).map(([name, count]) => ({ name, count }))
+  return {
+    regions: regionsOf(metrics).map((region) => ({ region, ...ratesOf(metrics, region) })),
+    pairs: labelsOf(metrics, 'linkRtt').map((pair) => {
+      const { ms, samples } = percentileOf(metrics, 'linkRtt', 0.95, pair)
+      return { regions: pair.split('/'), rttMs: ms, samples }
+    }),
+    paths: ['direct', 'relay'].map((path) => {
+      const ended = countOf(metrics, 'ended', path)
+      return {
+        path,
+        share: shareOf(countOf(metrics, 'links', path), countOf(metrics, 'links')),
+        meanSeconds: ended === 0 ? null : countOf(metrics, 'lastedS', path) / ended,
+      }
+    }),
+    failedRoutes: causes('failedRoute'),
+    failedClasses: causes('failedClass'),
+    refusals: causes('refused'),
+    clientErrors: causes('clientError'),
+  }
+}

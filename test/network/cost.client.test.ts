@@ -1,0 +1,93 @@
+// What the metrics show and cost under Cloudflare's conditions: objects hibernate, isolates are short-lived, and settings are the defaults.
+
+import { describe, expect, it } from 'vitest'
+import type { TestEdge } from '../../cli/test-edge.ts'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { openClient } from '../support/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+
+const AS_ADMIN = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
+const HOUR_MS = 3_600_000
+
+async function read(edge: TestEdge, path: string, init?: RequestInit) {
+  return (await fetch(`${edge.url}/network/${path}`, init)).json()
+}
+
+/** Returns every route below /network/ that can be read, so that a new one cannot be forgotten. */
+async function networkPaths(edge: TestEdge): Promise<string[]> {
+  const { paths } = await (await fetch(`${edge.url}/openapi.json`)).json()
+  await edge.advance(60_000)
+  return Object.keys(paths)
+    .filter((path) => path.startsWith('/network/') && 'get' in paths[path])
+    .map((path) => path.replace('{id}', peerIdText(new Uint8Array(32))))
+}
+
+/** Sends 40 anonymous requests, half of them at once, and returns the object requests of the following minute. */
+async function costOf40(edge: TestEdge, path: string): Promise<number> {
+  await edge.resetMeters()
+  const request = async () => {
+    const reader = (await fetch(edge.url + path)).body?.getReader()
+    await reader?.read()
+    await reader?.cancel()
+  }
+  await Promise.all(Array.from({ length: 20 }, request))
+  for (let sent = 0; sent < 20; sent++) await request()
+  await edge.advance(60_000)
+  return (await edge.meters()).objectRequests
+}
+
+describe('anonymous requests', { tags: ['slow'] }, () => {
+  it('40 requests to any route below /network/ cause at most 8 object requests', async () => {
+    await using edge = await startCloudEdge()
+    const paths = await networkPaths(edge)
+    expect(paths).toContain('/network/events')
+    for (const path of paths) expect(await costOf40(edge, path), path).toBeLessThanOrEqual(8)
+  })
+
+  it('cause no object request on a closed edge, where only an administrator sees the health', async () => {
+    await using edge = await startCloudEdge({ vars: { TOKEN_SECRET: 'T'.repeat(43) } })
+    for (const path of await networkPaths(edge)) expect(await costOf40(edge, path), path).toBe(0)
+    expect(await read(edge, 'health')).toMatchObject({ error: { code: 'admin-missing' } })
+    expect(await read(edge, 'health', AS_ADMIN)).toMatchObject({ peers: 0 })
+  })
+})
+
+it('the peer count follows each change within 60 s, survives hibernation, and an idle edge costs nothing', {
+  tags: ['slow'],
+}, async () => {
+  await using edge = await startCloudEdge()
+  const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
+  await Promise.all(clients.map((client) => client.join('lobby')))
+  expect((await read(edge, 'health')).peers).toBeLessThanOrEqual(10)
+  // The clients' clocks do not move, so the edge's must stay below the time after which a room drops silent members.
+  await edge.advance(16_000)
+  await edge.evict()
+  await edge.replaceIsolates()
+  expect(await read(edge, 'health')).toMatchObject({ peers: 10, rooms: 1, status: 'healthy' })
+  await Promise.all(clients.map((client) => client.close()))
+  await edge.advance(45_000)
+  expect(await read(edge, 'health')).toMatchObject({
+    peers: 0,
+    rooms: 0,
+    history: expect.arrayContaining([expect.anything()]),
+  })
+  await edge.advance(60_000)
+  await edge.resetMeters()
+  await edge.advance(24 * HOUR_MS)
+  expect(await edge.meters()).toMatchObject({ objectRequests: 0, rowsWritten: 0, awakeMs: 0 })
+})
+
+it('an isolate reports a single request, and many requests with a single call', async () => {
+  await using edge = await startCloudEdge({ cloud: { isolates: 1, requestsPerIsolate: 100 } })
+  const reported = async (requests: number) => {
+    await edge.resetMeters()
+    for (let sent = 0; sent < requests; sent++) await (await fetch(`${edge.url}/nothing-here`)).text()
+    await edge.advance(30_000)
+    const { objectRequests } = await edge.meters()
+    await edge.replaceIsolates()
+    const { refusals } = await read(edge, 'metrics', AS_ADMIN)
+    return [objectRequests, refusals]
+  }
+  expect(await reported(1)).toEqual([1, [{ name: 'not-found', count: 1 }]])
+  expect(await reported(30)).toEqual([1, [{ name: 'not-found', count: 31 }]])
+})
