@@ -68,6 +68,10 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     return this.#parts.get(feature)?.ask?.(question)
   }
 
+  protected rowsOfFeatures(event: string): number {
+    return [...this.#parts.values()].reduce((rows, part) => rows + (part.rowsFor?.(event) ?? 0), 0)
+  }
+
   protected tellFeatures(event: string): void {
     for (const part of this.#parts.values()) part.hear?.(event)
   }

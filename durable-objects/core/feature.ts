@@ -28,6 +28,8 @@ export interface ObjectPart {
   ask?(question: unknown): unknown
   /** Hears an event of the object's own feature. */
   hear?(event: string): void
+  /** Returns the rows that hearing this event may write, so that whoever causes it can pay for them. */
+  rowsFor?(event: string): number
 }
 
 export interface ConnectedObject {

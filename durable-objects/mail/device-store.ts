@@ -4,7 +4,7 @@ import { type ListedDevice, slotFor } from '../../protocol/mail/mailbox/device-l
 
 const KEY = 'devices'
 /** A device that reconnects within this time writes no row. */
-const SEEN_PRECISION_MS = 3_600_000
+export const SEEN_PRECISION_MS = 3_600_000
 
 export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevice[] {
   return kv.get<ListedDevice[]>(KEY) ?? []
@@ -16,6 +16,6 @@ export function storeDevice(storage: DurableObjectStorage, id: string, nowMs: nu
   const slot = slotFor(devices, id)
   const before = devices[slot]
   devices[slot] = { id, seenAtMs: nowMs }
-  if (before?.id !== id || nowMs - before.seenAtMs >= SEEN_PRECISION_MS) storage.kv.put(KEY, devices)
+  storage.kv.put(KEY, devices)
   return { slot, hasEvicted: before !== undefined && before.id !== id }
 }

@@ -1,6 +1,8 @@
 // The Durable Object of a mailbox. It gives the mailbox machine (protocol/mail/mailbox/machine.ts) its storage, sockets and alarm, and
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
+import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
+import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
 import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { DropCounts } from '../../protocol/core/drops.ts'
@@ -18,6 +20,13 @@ import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import {
+  envelopeCost,
+  NEW_DEVICE_COST,
+  NEW_MAILBOX_COST,
+  ownerCost,
+  publicationCost,
+} from '../../protocol/mail/mailbox/cost.ts'
 import { mailboxGauges } from '../../protocol/mail/mailbox/counters.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'
@@ -38,7 +47,7 @@ import { MetricsReporter } from '../core/metrics-reporter.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
 import { BAD_REQUEST, BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import { storeDevice, storedDevices } from './device-store.ts'
+import { SEEN_PRECISION_MS, storeDevice, storedDevices } from './device-store.ts'
 import { configOf, type MailboxEnv } from './mailbox-env.ts'
 import { MailboxExpiry } from './mailbox-expiry.ts'
 import { PrekeyDraws } from './prekey-draws.ts'
@@ -80,10 +89,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #prekeys: PrekeyDraws
   readonly #renewal: PassRenewal
   readonly #reporter: MetricsReporter
+  readonly #budget = new Budget(this.env, Date.now)
   readonly #drops = new DropCounts()
   #made: MailboxMachine<Answer> | undefined
+  #payingToOpen: Promise<void> | undefined
   #verifying = 0
   #storeFailures = 0
+  /** The last failure of the storage. A put names it if Cloudflare's quota is the cause. */
+  #storeError: unknown
   #reportedEvents = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
@@ -107,12 +120,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- the owner's socket -----------------------------------------------------------------------------------
 
-  protected accept(newcomer: Newcomer): Refusal | undefined {
+  protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
     const hello = helloOf(newcomer.headers.get(HELLO_HEADER) ?? '')
     const grant = fromBase64url(newcomer.headers.get(GRANT_HEADER) ?? '')
     if (this.#place === undefined || hello === undefined || grant?.length !== GRANT_BYTES) return BAD_REQUEST
+    await this.#open(newcomer.caller.payer)
     if (!this.sockets.admits(newcomer.caller)) return BUSY
-    this.#open()
     for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
     const machine = this.#machine
     this.sockets.add(newcomer, { grant, state: new Uint8Array() }, { leaseId: 'owner' })
@@ -166,24 +179,34 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- calls of the Worker and of other mailboxes --------------------------------------------
 
-  async put(audience: Uint8Array, bytes: Uint8Array, address?: string): Promise<PutResult> {
+  async put(audience: Uint8Array, bytes: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
     const request = tryDecodePutRequest(bytes)
     if (request === undefined) return refused('malformed')
     if (!this.#owner.opened) return refused('no-such-mailbox')
     if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
+    const { priority, ttlS, envelope } = request
+    const featureRows =
+      priority !== 'low' && this.#isOwnerAway ? this.rowsOfFeatures(MAILBOX_EVENT.mailWaits) : 0
+    const cost = envelopeCost(envelope.length, ttlS * 1_000, featureRows)
     this.#verifying++
     const proven = await this.#proofs
       .verify(request, audience, address, this.#owner.access())
+      .then(async (verdict) => {
+        if (typeof verdict !== 'string') await this.#budget.pay(payer, cost)
+        return verdict
+      })
       .finally(() => this.#verifying--)
     if (typeof proven === 'string') {
       this.#machine.tally.noteRefused(proven)
       this.#reportChanges()
       return refused(proven)
     }
-    const { priority, ttlS, envelope } = request
+    this.#storeError = undefined
     const outcome = await new Promise<PutOutcome>((origin) => {
       this.#receive({ kind: 'puts', puts: [{ ...proven, origin, priority, ttlMs: ttlS * 1_000, envelope }] })
     })
+    if (!outcome.ok || outcome.known) this.#budget.refund(payer, cost)
+    if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
     if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerAway)
       this.tellFeatures(MAILBOX_EVENT.mailWaits)
     return { outcome, id: proven.id }
@@ -202,8 +225,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
-  publish(publication: Uint8Array): number {
-    this.#open()
+  async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
+    await this.#open(payer)
+    await this.#budget.pay(payer, publicationCost(publication.length))
     return this.#prekeys.publish(publication)
   }
 
@@ -215,8 +239,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.opened ? this.#prekeys.draw(request) : undefined
   }
 
-  setAccess(rules: AccessRules): void {
-    this.#open()
+  /** Repeating the rules is free, so a request that also reads mail does not need a budget. */
+  async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
+    await this.#open(payer)
+    const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys.map(toBase64url)}`
+    if (textOf(rules) === textOf(this.#owner.access())) return
+    await this.#budget.pay(payer, ownerCost(1))
     this.#owner.setAccess(rules)
   }
 
@@ -224,8 +252,22 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.opened ? storedDevices(this.ctx.storage) : []
   }
 
-  addDevice(id: string) {
-    this.#open()
+  async addDevice(id: string, payer?: Payer) {
+    await this.#open(payer)
+    const devices = storedDevices(this.ctx.storage)
+    const slot = devices.findIndex((device) => device.id === id)
+    if (slot < 0) await this.#budget.pay(payer, NEW_DEVICE_COST)
+    else {
+      // A known device must be able to read its mail. If it cannot pay, its visit is not noted.
+      const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
+      const isPaid =
+        isDue &&
+        (await this.#budget.pay(payer, ownerCost(1)).then(
+          () => true,
+          () => false,
+        ))
+      if (!isPaid) return { slot, hasEvicted: false }
+    }
     return storeDevice(this.ctx.storage, id, Date.now())
   }
 
@@ -287,8 +329,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     for (const effect of this.#machine.receive(input, Date.now())) {
       if (effect.kind === 'taken') taken = effect.envelopes
       else if (effect.kind === 'answer') effect.to(effect.outcome)
-      else if (effect.kind === 'storeFailed') this.#storeFailures++
-      else if (effect.kind === 'push')
+      else if (effect.kind === 'storeFailed') {
+        this.#storeFailures++
+        this.#storeError = effect.error
+      } else if (effect.kind === 'push')
         frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
       else
         for (const [socket, owner] of this.sockets.all) {
@@ -315,7 +359,15 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return mailboxGauges(this.#machine.tally.all(), this.#machine.stats(Date.now()))
   }
 
-  #open(): void {
+  /** Creates the mailbox if necessary. Only that costs something. */
+  async #open(payer: Payer): Promise<void> {
+    if (!this.#owner.opened) {
+      // The requests of a first visit arrive together, and share one payment.
+      this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
+      await this.#payingToOpen.finally(() => {
+        this.#payingToOpen = undefined
+      })
+    }
     this.#expiry.postpone()
     if (this.#owner.opened) return
     this.#owner.open()

@@ -33,16 +33,12 @@ export const owners = sqliteTable('owners', {
   keys: bytes().notNull(),
 })
 
-/** The newest publication, and the previous one while it has one-time prekeys. */
+/** The newest publication and the previous one. All one-time prekeys of a publication share its row, so publishing writes one row. */
 export const publications = sqliteTable('publications', {
   number: integer().primaryKey(),
+  /** How many one-time prekeys are left. */
+  left: integer().notNull(),
   head: bytes().notNull(),
-})
-
-export const oneTimePrekeys = sqliteTable('one_time_prekeys', {
-  /** In the order of publishing. The lowest is given out first. */
-  place: integer().primaryKey(),
-  publication: integer().notNull(),
-  /** Includes the id and the path of the prekey. */
-  bytes: bytes().notNull(),
+  /** Those prekeys with their ids and paths, each after two bytes of length. The first is given out first. */
+  oneTime: bytes().notNull(),
 })

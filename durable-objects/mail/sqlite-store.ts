@@ -1,6 +1,7 @@
 // The storage of a mailbox in SQLite. A mailbox that was never opened has no tables, and only
 // `open` creates them.
 
+import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
 import { type MailCounts, NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
 import {
   ACCESS_KEY_BYTES,
@@ -186,29 +187,27 @@ export class SqliteOwnerStore implements OwnerStore {
       throw new Error('duplicate one-time prekey')
     this.#tables.change(MANY, (statements) => {
       const before = statements.publication.get()?.number ?? 0
-      statements.forgetOneTime.run({ before })
       statements.forgetHeads.run({ before })
-      const number = before + 1
-      statements.publish.run({ number, head })
-      let place = statements.lastPlace.get()?.place ?? 0
-      for (const { bytes } of oneTime)
-        statements.addOneTime.run({ place: ++place, publication: number, bytes })
+      const packed = new Writer(oneTime.reduce((sum, { bytes }) => sum + 2 + bytes.length, 0))
+      for (const { bytes } of oneTime) packed.u16(bytes.length).bytes(bytes)
+      statements.publish.run({ number: before + 1, left: oneTime.length, head, oneTime: packed.done() })
     })
   }
 
   deletePrekeys(): void {
-    if (!this.opened) return
-    this.#tables.change(MANY, ({ forgetOneTime, forgetHeads }) => {
-      forgetOneTime.run({ before: Number.MAX_SAFE_INTEGER })
-      forgetHeads.run({ before: Number.MAX_SAFE_INTEGER })
-    })
+    if (this.opened) this.#tables.statements.forgetHeads.run({ before: Number.MAX_SAFE_INTEGER })
   }
 
   drawOneTime(): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
     const first = this.#tables.exist ? this.#tables.statements.firstOneTime.get() : undefined
     if (first === undefined) return undefined
-    this.#tables.statements.takeOneTime.run({ place: first.place })
-    return { head: first.head, oneTime: first.bytes }
+    const packed = new Reader(first.oneTime)
+    const oneTime = packed.bytes(packed.u16()).slice()
+    this.#tables.statements.takeOneTime.run({
+      number: first.number,
+      rest: first.oneTime.slice(2 + oneTime.length),
+    })
+    return { head: first.head, oneTime }
   }
 
   get oneTimeLeft(): number {

@@ -1,8 +1,8 @@
 // The SQL statements of a mailbox, prepared once for each object. Preparing one takes four times as long as running it.
 
-import { asc, eq, lt, type Placeholder, sql } from 'drizzle-orm'
+import { asc, eq, gt, lt, type Placeholder, sql } from 'drizzle-orm'
 import type { Database } from '../core/tables.ts'
-import { envelopes, oneTimePrekeys, owners, publications } from './schema.ts'
+import { envelopes, owners, publications } from './schema.ts'
 
 const { placeholder } = sql
 
@@ -69,34 +69,29 @@ function ofOwner(db: Database) {
       .orderBy(sql`${publications.number} desc`)
       .limit(1)
       .prepare(),
-    publish: db.insert(publications).values(values('number', 'head')).prepare(),
+    publish: db
+      .insert(publications)
+      .values(values('number', 'left', 'head', 'oneTime'))
+      .prepare(),
     forgetHeads: db
       .delete(publications)
       .where(lt(publications.number, placeholder('before')))
       .prepare(),
-    forgetOneTime: db
-      .delete(oneTimePrekeys)
-      .where(lt(oneTimePrekeys.publication, placeholder('before')))
-      .prepare(),
-    lastPlace: db
-      .select({ place: sql<number>`coalesce(max(${oneTimePrekeys.place}), 0)` })
-      .from(oneTimePrekeys)
-      .prepare(),
-    addOneTime: db
-      .insert(oneTimePrekeys)
-      .values(values('place', 'publication', 'bytes'))
-      .prepare(),
     firstOneTime: db
-      .select({ place: oneTimePrekeys.place, bytes: oneTimePrekeys.bytes, head: publications.head })
-      .from(oneTimePrekeys)
-      .innerJoin(publications, eq(publications.number, oneTimePrekeys.publication))
-      .orderBy(asc(oneTimePrekeys.place))
+      .select()
+      .from(publications)
+      .where(gt(publications.left, 0))
+      .orderBy(asc(publications.number))
       .limit(1)
       .prepare(),
     takeOneTime: db
-      .delete(oneTimePrekeys)
-      .where(eq(oneTimePrekeys.place, placeholder('place')))
+      .update(publications)
+      .set({ left: sql`${publications.left} - 1`, oneTime: sql`${placeholder('rest')}` })
+      .where(eq(publications.number, placeholder('number')))
       .prepare(),
-    countOneTime: db.select({ left: sql<number>`count(*)` }).from(oneTimePrekeys).prepare(),
+    countOneTime: db
+      .select({ left: sql<number | null>`sum(${publications.left})` })
+      .from(publications)
+      .prepare(),
   }
 }

@@ -22,6 +22,8 @@ interface Stored extends Subscription {
 }
 
 const KEY = 'push'
+/** Keeps the pause of a deleted subscription. */
+const NONE: Subscription = { endpoint: '', contact: '' }
 /** The answers of a service for a subscription that has ended. */
 const GONE = [404, 410]
 
@@ -39,17 +41,24 @@ class Pusher implements ObjectPart {
     this.#settings = settings
   }
 
-  /** Replaces the subscription, or deletes it. The Worker has checked the owner and the address. */
+  /** Replaces the subscription, or deletes it. The Worker has checked the owner and the address. Neither ends the pause between pushes. */
   ask(subscription: Subscription | null): void {
-    if (subscription === null) this.#ctx.storage.kv.delete(KEY)
-    else if (this.#stored?.endpoint !== subscription.endpoint)
-      this.#store(subscription, this.#stored?.quietUntilMs ?? 0)
+    const { kv } = this.#ctx.storage
+    const quietUntilMs = kv.get<Stored>(KEY)?.quietUntilMs ?? 0
+    if (subscription === null && quietUntilMs <= Date.now()) kv.delete(KEY)
+    else if (this.#stored?.endpoint !== subscription?.endpoint)
+      this.#store(subscription ?? NONE, quietUntilMs)
+  }
+
+  /** The pause is stored, shortened if the push fails, and ended when the owner connects. */
+  rowsFor(event: string): number {
+    return event === MAILBOX_EVENT.mailWaits && this.#stored !== undefined ? 3 : 0
   }
 
   hear(event: string): void {
     const stored = this.#stored
     if (stored === undefined) return
-    if (event === MAILBOX_EVENT.deviceReplaced) this.ask(null)
+    if (event === MAILBOX_EVENT.deviceReplaced) this.#ctx.storage.kv.delete(KEY)
     if (event === MAILBOX_EVENT.ownerConnected && stored.quietUntilMs > Date.now()) this.#store(stored, 0)
     if (event !== MAILBOX_EVENT.mailWaits || stored.quietUntilMs > Date.now()) return
     this.#store(stored, Date.now() + PUSH_EVERY_MS)
@@ -57,7 +66,8 @@ class Pusher implements ObjectPart {
   }
 
   get #stored(): Stored | undefined {
-    return this.#ctx.storage.kv.get<Stored>(KEY)
+    const stored = this.#ctx.storage.kv.get<Stored>(KEY)
+    return stored?.endpoint === NONE.endpoint ? undefined : stored
   }
 
   #store({ endpoint, contact }: Subscription, quietUntilMs: number): void {
@@ -67,7 +77,7 @@ class Pusher implements ObjectPart {
   async #push(subscription: Subscription): Promise<void> {
     const status = await this.#send(subscription).catch(() => undefined)
     if (this.#stored?.endpoint !== subscription.endpoint || (status !== undefined && status < 300)) return
-    if (GONE.includes(status ?? 0)) this.ask(null)
+    if (GONE.includes(status ?? 0)) this.#ctx.storage.kv.delete(KEY)
     else this.#store(subscription, Date.now() + PUSH_RETRY_MS)
   }
 

@@ -118,7 +118,7 @@ describe('mailbox store: rows', () => {
         access: access.written,
         publishing: publishing.written,
         drawing: drawing.written,
-      }).toEqual({ opening: 9, access: 1, publishing: 65, drawing: 1 })
+      }).toEqual({ opening: 7, access: 1, publishing: 1, drawing: 1 })
     })
   })
 })

@@ -96,6 +96,15 @@ it('keeper: provides content after its owner has left, keeps its disk limit, and
   expect(bytes.equals(await openDht(await openNode(edge.url)).get(small))).toBe(true)
 })
 
+it('keeper: stops keeping a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
+  const document = await openDocument(await openNode(edge.url), 'growing')
+  const documents = [await document.members.invite('read')]
+  await using peer = await startPeer(edge.url, { identity: 'small-disk', directory, documents, diskMb: 0.1 })
+  await expect.poll(() => peer.duties[0]?.state).toBe('active')
+  document.doc.getText().insert(0, 'x'.repeat(200_000))
+  await expect.poll(() => peer.duties[0]?.problem).toContain('exceed the limit of 0.1 MB')
+})
+
 it.each([
   [true, 'signal'],
   [false, 'closed'],

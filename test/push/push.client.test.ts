@@ -8,10 +8,12 @@ import { jwtVerify } from 'jose'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/features/feature-registry.ts'
 import { disablePush, enablePush } from '../../client/push/index.ts'
+import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import { isPushService } from '../../protocol/push/limits.ts'
 import { hasMailbox, openMailPeer } from '../mail/clients.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
 import { Webhook } from '../support/webhook.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-push-'))
@@ -102,4 +104,24 @@ it('PUSH_SERVICES: a wildcard matches only subdomains', () => {
   expect(origins.filter((origin) => isPushService(['https://*.push.example'], origin))).toEqual([
     'https://a.push.example',
   ])
+})
+
+it('push: a new endpoint does not end the pause between pushes', async () => {
+  const [ada, dan, fay] = [await person('ada2'), await subscribed('dan'), await subscribed('fay')]
+  const headers = {
+    Authorization: `Bearer ${await passFor(parsePeerId(dan.id))}`,
+    'Content-Type': 'application/json',
+  }
+  const change = async (method: string, body: string | null = null) =>
+    expect((await fetch(`${edge.url}/v1/mailboxes/${dan.id}/push`, { method, headers, body })).status).toBe(
+      204,
+    )
+  await Promise.all([dan.waypost.close(), fay.waypost.close()])
+  await ada.mail.send('first', { to: dan.id })
+  await expect.poll(() => pushes('dan')).toHaveLength(1)
+  await change('DELETE')
+  await change('PUT', JSON.stringify({ endpoint: `${service.url}/dan2` }))
+  for (const to of [dan.id, fay.id]) await ada.mail.send('second', { to })
+  await expect.poll(() => pushes('fay')).toHaveLength(1)
+  expect(pushes('dan2')).toEqual([])
 })

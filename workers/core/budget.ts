@@ -10,11 +10,16 @@ import { keyedHash, limitedAddress } from './middleware/client-address.ts'
  * Returns the user of a closed edge as a payer, or else the client's address. The hash is keyed, so nobody can choose a user id or an
  * address that shares the budget of another.
  */
-export async function payerOf(c: EdgeContext, userId = userIdOf(c)): Promise<Payer> {
+export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const address = limitedAddress(c.req.raw, c.env)
   if (address === undefined) return undefined
   const hash = await keyedHash(c.env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
+}
+
+/** Pays for a write. Rejects if a quota is used up, which the client then sees as the error `quota`. */
+export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
+  await new Budget(c.env, Date.now).pay(await payerOf(c), cost)
 }
 
 /** Pays for a write and makes it. The cost is refunded if `wrote` says that nothing was stored. */
@@ -29,8 +34,4 @@ export async function paidWrite<Result>(
   const result = await write()
   if (!wrote(result)) budget.refund(payer, cost)
   return result
-}
-
-function userIdOf(c: EdgeContext): string | undefined {
-  return JSON.parse(c.get('lease')?.user ?? '{}').userId
 }

@@ -1,6 +1,7 @@
 // Finds the mailbox of a request, and declares who may use it. The pass of an owner has the mailbox id as
 // its subject. Senders need no pass, because each envelope has its own proof.
 
+import type { Payer } from '../../protocol/core/budget/budget.ts'
 import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
 import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
 import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
@@ -13,6 +14,7 @@ import type {
   StoredEnvelope,
 } from '../../protocol/mail/mailbox/types.ts'
 import { passCheck } from '../core/admission-context.ts'
+import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { described, networkName, peerId } from '../core/schema.ts'
@@ -25,6 +27,7 @@ export interface MailboxStub extends LeaseStub {
     audience: Uint8Array,
     request: Uint8Array,
     address: string | undefined,
+    payer: Payer,
   ): Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }>
   /** Returns undefined if the cursor is invalid. */
   page(
@@ -41,13 +44,13 @@ export interface MailboxStub extends LeaseStub {
   /** Returns how many of them existed, or undefined if they could not be deleted now. */
   deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
   /** Returns how many one-time prekeys are left. */
-  publish(publication: Uint8Array): Promise<number>
+  publish(publication: Uint8Array, payer: Payer): Promise<number>
   opened(): Promise<boolean>
   /** Returns undefined if the mailbox does not exist. */
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
-  setAccess(rules: AccessRules): Promise<void>
+  setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
-  addDevice(id: string): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
+  addDevice(id: string, payer: Payer): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
   deletePrekeys(): Promise<void>
   askFeature(feature: string, question: unknown): Promise<unknown>
 }
@@ -90,7 +93,7 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
 export async function registerDevice(c: EdgeContext): Promise<MailboxStub | undefined> {
   const device = c.req.query('device')
   if (device === undefined) return deviceMailbox(c)
-  const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device)
+  const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device, await payerOf(c))
   const { stub } = mailboxOf(c, slot)
   // The new device cannot decrypt messages for the prekeys of the evicted one.
   if (hasEvicted) await stub.deletePrekeys()

@@ -8,6 +8,7 @@ import {
   MAILBOX_MESSAGE_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
+import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
@@ -146,7 +147,12 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const { outcome, id } = await stub.put(await stampAudience(c), body, await senderAddress(c))
+  const { outcome, id } = await stub.put(
+    await stampAudience(c),
+    body,
+    await senderAddress(c),
+    await payerOf(c),
+  )
   if (!outcome.ok) {
     const { reason, retryAfterMs } = outcome
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })

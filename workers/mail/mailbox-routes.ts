@@ -15,11 +15,13 @@ import {
 } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
+import { PREKEY_DRAW_COST } from '../../protocol/mail/mailbox/cost.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { ACCESS_KEY_BYTES, type PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { admissionContext } from '../core/admission-context.ts'
+import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-buckets.ts'
@@ -198,7 +200,7 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
   if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  return c.json({ oneTime: await stub.publish(body) }, 200, NO_STORE)
+  return c.json({ oneTime: await stub.publish(body, await payerOf(c)) }, 200, NO_STORE)
 }
 
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
@@ -208,9 +210,10 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
   const resource = await mailResource(hash, await stampAudience(c), id)
+  const draw = async () => stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, resource }))
   const drawn = isChallengeOnly
     ? (await stub.opened()) && {}
-    : await stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, resource }))
+    : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
   if (!drawn)
     return refuse(c, 404, 'no-such-mailbox', 'this mailbox does not exist; its owner must open it first')
   const { head, oneTime, stampNeeded = false }: PrekeyDrawResult = drawn
@@ -233,6 +236,6 @@ async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers })
+  await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))
   return c.body(null, 204, NO_STORE)
 }

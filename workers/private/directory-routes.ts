@@ -10,6 +10,7 @@ import {
   LAYERS,
 } from '../../protocol/private/directory.ts'
 import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
+import { paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressOf } from '../core/middleware/client-address.ts'
 import {
@@ -32,6 +33,8 @@ import {
 /** A hop has a key for this period, and perhaps one for the next. */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
+/** Rewrites a hop's row. The number of hops is limited, so their bytes are not counted. */
+export const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
 export const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
 const layer = oneOf(LAYERS)
@@ -109,5 +112,10 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     asn: typeof asn === 'number' ? asn : 0,
     country: typeof country === 'string' ? country : '',
   }
-  return c.json({ layer: await directoryOf(c).renew(peer, application) }, 200, NOT_CACHED)
+  const renew = () => directoryOf(c).renew(peer, application)
+  return c.json(
+    { layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined) },
+    200,
+    NOT_CACHED,
+  )
 }

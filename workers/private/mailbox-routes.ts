@@ -18,6 +18,7 @@ import {
 } from '../../protocol/private/frames.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import { passCheck } from '../core/admission-context.ts'
+import { pay, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { readExactly } from '../core/request-body.ts'
@@ -36,7 +37,7 @@ import {
   type TypeOf,
 } from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
-import { directoryOf, NOT_CACHED } from './directory-routes.ts'
+import { directoryOf, HOP_ENTRY_COST, NOT_CACHED } from './directory-routes.ts'
 
 interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
@@ -91,11 +92,17 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   if (put === undefined) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
   // The audience matters only for stamps, and a body of this size has none.
-  const { outcome, id } = await mailboxAt(c, mailbox).put(new Uint8Array(SIZES.hash), put, undefined)
+  const { outcome, id } = await mailboxAt(c, mailbox).put(
+    new Uint8Array(SIZES.hash),
+    put,
+    undefined,
+    await payerOf(c),
+  )
   // The proof does not cover the time to live, so the hop may have shortened it.
   const isStored = outcome.ok && id !== undefined && outcome.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
   if (isStored) {
     const { hash } = await passCheck(c.env)
+    await pay(c, HOP_ENTRY_COST)
     await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, id))
   }
   return c.json({ isStored }, 200, NOT_CACHED)
@@ -108,7 +115,8 @@ async function visitMailbox(c: EdgeContext): Promise<Response> {
   const handled = visit.handled.map(decoded)
   const { hash } = await passCheck(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
-  if (visit.accessKey !== undefined) await mailbox.setAccess({ keys: [accessKey], strangers: false })
+  if (visit.accessKey !== undefined)
+    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await payerOf(c))
   if (handled.length > 0) await mailbox.deleteEnvelopes(handled)
   const page = await mailbox.page(
     visit.cursor === undefined ? undefined : decoded(visit.cursor),

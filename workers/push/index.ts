@@ -1,9 +1,11 @@
 // Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
 
 import { type Given, readSettings } from '../../protocol/core/settings/setting-types.ts'
+import { ownerCost } from '../../protocol/mail/mailbox/cost.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/push/crypto/vapid.ts'
 import { ENDPOINT_LENGTH_MAX, isPushService, PUSH_SETTINGS } from '../../protocol/push/limits.ts'
 import type { Subscription } from '../../protocol/push/subscription.ts'
+import { pay } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { base64url, json, object, peerId, text } from '../core/schema.ts'
@@ -71,6 +73,8 @@ async function subscribe(c: EdgeContext): Promise<Response> {
 async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
   const mailbox = await ownMailbox(c)
   if (mailbox instanceof Response) return mailbox
+  // Subscribing pays for the deletion too.
+  if (subscription !== null) await pay(c, ownerCost(3, subscription.endpoint.length))
   await mailbox.askFeature('push', subscription)
   return c.body(null, 204)
 }

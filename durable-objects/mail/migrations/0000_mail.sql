@@ -7,12 +7,6 @@ CREATE TABLE `envelopes` (
 	`envelope` blob NOT NULL
 );
 --> statement-breakpoint
-CREATE TABLE `one_time_prekeys` (
-	`place` integer PRIMARY KEY NOT NULL,
-	`publication` integer NOT NULL,
-	`bytes` blob NOT NULL
-);
---> statement-breakpoint
 CREATE TABLE `owners` (
 	`one` integer PRIMARY KEY NOT NULL,
 	`strangers` integer NOT NULL,
@@ -21,5 +15,7 @@ CREATE TABLE `owners` (
 --> statement-breakpoint
 CREATE TABLE `publications` (
 	`number` integer PRIMARY KEY NOT NULL,
-	`head` blob NOT NULL
+	`left` integer NOT NULL,
+	`head` blob NOT NULL,
+	`one_time` blob NOT NULL
 );

@@ -50,6 +50,7 @@ export async function leaseFor(
   const need = needOf(c.get('network'), right, room)
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
+  c.set('userId', access.userId)
   // Strangers meet in hidden rooms. They learn the user's rights, so that they can enforce them, but not who the user is.
   return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, need.room)
 }

@@ -1,0 +1,38 @@
+// What a mailbox's writes cost in storage (protocol/core/budget/machine.ts). Each cost includes the rows that will delete the data, so
+// reading, acknowledging and deleting mail are always free.
+
+import type { Cost } from '../../core/budget/machine.ts'
+import { KIB } from '../../core/units.ts'
+import { MAIL_TTL_MAX_MS } from '../limits.ts'
+import { MAILBOX_ABANDONED_MS } from './limits.ts'
+
+const DAY_MS = 86_400_000
+
+/** For what the owner stores, which stays until the mailbox is abandoned. */
+export const ownerCost = (rows: number, bytes = 0): Cost => ({
+  rows,
+  bytes,
+  keptDays: MAILBOX_ABANDONED_MS / DAY_MS,
+})
+
+/** The tables, the access rules, an expiry with its alarm, and an entry in the list of backups. */
+export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
+/** The device list, and the prekeys and the subscription of a device that is evicted. */
+export const NEW_DEVICE_COST = ownerCost(4)
+/** The prekeys that are left, and the list of who has drawn. */
+export const PREKEY_DRAW_COST = ownerCost(2)
+
+/** The new publication, the one that it replaces, and the list of who has drawn. */
+export const publicationCost = (bytes: number) => ownerCost(5, bytes)
+
+/**
+ * An envelope is written and deleted, and may set the alarm. One that expires within a day may also make the alarm ring and be set
+ * again. `extraRows` are those of other features, such as push.
+ */
+export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
+  return {
+    rows: (ttlMs < DAY_MS ? 4 : 3) + extraRows,
+    bytes: bytes + KIB,
+    keptDays: MAIL_TTL_MAX_MS / DAY_MS,
+  }
+}

@@ -1,0 +1,169 @@
+// The storage budgets and the error `quota`, in the production-like mode, whose meters count rows as Cloudflare does.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { doctor } from '../../cli/doctor.ts'
+import type { TestEdge } from '../../cli/test-edge.ts'
+import { openDht } from '../../client/dht/index.ts'
+import { openDocument } from '../../client/documents/index.ts'
+import { body, saved, shows, text } from '../documents/helpers.ts'
+import { hasMailbox, openMailPeer } from '../mail/clients.ts'
+import { newOwner } from '../mail/participants.ts'
+import { codeOf, openClient, openRoom } from '../support/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+import { CLOSED, withAccess } from '../support/tokens.ts'
+import { ATTACKS, type Attack, openMailbox, putEnvelope, request } from './budget-attacks.ts'
+
+const DAY_MS = 86_400_000
+const ALL = { FEATURES: '*' }
+const FAST = { latencyMs: 0 }
+
+async function healthOf(edge: TestEdge, headers = {}) {
+  return (await (await fetch(`${edge.url}/health`, { headers })).json()) as {
+    status: string
+    reason?: string
+    budget: { rowsToday: number; bytesToday: number }
+  }
+}
+
+/** Repeats the attacks in turn, until the edge has refused each. */
+async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
+  const left = new Set(attacks)
+  for (let round = 0; round < 2_000 && left.size > 0; round++)
+    await Promise.all([...left].map(async (attack) => (await attack(url)) || left.delete(attack)))
+  expect(left.size).toBe(0)
+}
+
+describe('each way to store something', () => {
+  let edge: TestEdge
+  beforeAll(async () => {
+    edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, requestsPerIsolate: 1 } })
+  })
+  afterAll(() => edge.close())
+
+  it.each(Object.entries(ATTACKS))('pays for at least what it writes: %s', async (name, attack) => {
+    const used = async () => ({
+      ...(await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })).budget,
+      ...(await edge.meters()),
+    })
+    // Shards and bookkeeping services create their tables once in the life of a deployment.
+    await ATTACKS['lists of provider records'](edge.url)
+    await attack(edge.url)
+    const before = await used()
+    const url = edge.url
+    for (let round = 0; round < 3; round++) expect(await attack(url)).toBe(true)
+    const after = await used()
+    const growth = (meter: 'rowsToday' | 'rowsWritten' | 'bytesToday' | 'storedBytes') =>
+      after[meter] - before[meter]
+    console.log(name, growth('rowsWritten'), growth('rowsToday'), growth('storedBytes'), growth('bytesToday'))
+    expect(growth('rowsWritten')).toBeLessThanOrEqual(growth('rowsToday'))
+    expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
+  })
+})
+
+it('one address writes at most 10,000 rows and 100 MB in a day, including their deletion', {
+  tags: ['slow'],
+  timeout: 180_000,
+}, async () => {
+  await using edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, evictionsPerSecond: 5 } })
+  const { agreements: _, 'shared documents': __, ...withoutClients } = ATTACKS
+  const url = edge.urlFrom('2001:db8::1')
+  await exhaust(url, Object.values(withoutClients))
+  await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
+  const { storedBytes } = await edge.meters()
+  expect(await ATTACKS['large envelopes'](edge.url), 'another address').toBe(true)
+  await edge.advance(DAY_MS)
+  const { rowsWritten, by } = await edge.meters()
+  console.log(rowsWritten, storedBytes, by.rowsWritten)
+  expect(storedBytes).toBeLessThanOrEqual(100_000_000)
+  expect(rowsWritten).toBeLessThanOrEqual(10_000)
+})
+
+it('says quota for every write of an address without budget, while its rooms, reads and acknowledgements work', {
+  tags: ['slow'],
+}, async () => {
+  await using edge = await startCloudEdge({ vars: { ...ALL, BUDGET_SCALE: '0.05' }, cloud: FAST })
+  const url = edge.urlFrom('203.0.113.7')
+  const owner = await newOwner()
+  await openMailbox(url, owner)
+  await putEnvelope(url, owner)
+  const [ada, bob] = [
+    await openMailPeer(url, { identity: 'ada' }),
+    await openMailPeer(edge.url, { identity: 'bob' }),
+  ]
+  await Promise.all([hasMailbox(ada), hasMailbox(bob)])
+  const document = await openDocument(ada.waypost, 'notes')
+  body(document).insert(0, 'stored')
+  const link = await document.members.invite('read')
+  await saved(document)
+  const reader = await openDocument(bob.waypost, link)
+  await shows(reader, 'stored')
+
+  await exhaust(url, [ATTACKS['single provider records']])
+  while (await putEnvelope(url, owner));
+  await edge.evict()
+  await edge.replaceIsolates()
+  expect(await codeOf(openDht(ada.waypost).put(new Uint8Array(10)))).toBe('quota')
+  expect(await codeOf(ada.mail.send('hello', { to: bob.id }))).toBe('quota')
+  await exhaust(url, [
+    ATTACKS['shared documents'],
+    ATTACKS['small y-websocket documents'],
+    ATTACKS['private mailboxes'],
+  ])
+  body(document).insert(0, 'x'.repeat(3_100_000))
+  await expect.poll(() => document.problem).toBe('quota')
+  expect(text(reader)).toBe('stored')
+
+  await openRoom(url, [{}, {}])
+  await bob.mail.send('still arrives', { to: ada.id })
+  await expect.poll(ada.messages).toEqual(['still arrives'])
+  const messages = `${url}/v1/mailboxes/${owner.text}/messages`
+  const [{ id }] = (await request(messages, owner, 'GET')).body.messages
+  expect((await request(`${messages}/${id}`, owner, 'DELETE')).body).toEqual({ taken: 1 })
+  expect((await healthOf(edge)).status).toBe('ok')
+})
+
+it('gives each user of a closed edge a budget, whatever their addresses', async () => {
+  await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.001' }, cloud: FAST })
+  const put = async (userId: string, address: string) => {
+    const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
+    return codeOf(openDht(waypost).put(crypto.getRandomValues(new Uint8Array(10))))
+  }
+  expect(await put('ada', '203.0.113.1')).toBe('none')
+  expect(await put('ada', '203.0.113.2')).toBe('quota')
+  expect(await put('bob', '203.0.113.1')).toBe('none')
+})
+
+it("reports the deployment's budget in /health and doctor until the next day", async () => {
+  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
+  for (let address = 0; address < 6; address++)
+    await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
+  expect(await healthOf(edge)).toMatchObject({ status: 'quota', reason: expect.stringContaining('daily') })
+  await expect(doctor(edge.url)).rejects.toThrow('out of quota')
+  await edge.advance(DAY_MS)
+  expect((await healthOf(edge)).status).toBe('ok')
+})
+
+it("names Cloudflare's own limits as the cause", async () => {
+  await using edge = await startCloudEdge({ cloud: FAST })
+  const waypost = await openClient(edge.url)
+  await edge.setLimits({ rowsWritten: 0 })
+  expect(await codeOf(openDht(waypost).put(new Uint8Array(10)))).toBe('quota')
+  expect(await healthOf(edge)).toMatchObject({
+    status: 'quota',
+    reason: expect.stringContaining('rows written'),
+  })
+  await edge.setLimits({ objectRequests: 0 })
+  await edge.replaceIsolates()
+  await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*requests/)
+  const joining = (await openClient(edge.url, { timeoutMs: 1_500 })).join('lobby')
+  await expect(joining).rejects.toMatchObject({
+    code: 'quota',
+    message: expect.stringContaining('Free plan'),
+  })
+})
+
+it('answers 40 anonymous health requests with at most 8 object requests', async () => {
+  await using edge = await startCloudEdge()
+  await Promise.all(Array.from({ length: 40 }, async () => expect((await healthOf(edge)).status).toBe('ok')))
+  expect((await edge.meters()).objectRequests).toBeLessThanOrEqual(8)
+})
