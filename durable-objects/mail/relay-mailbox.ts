@@ -242,7 +242,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Repeating the rules is free, so a request that also reads mail does not need a budget. */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
-    const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys.map(toBase64url)}`
+    const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
     if (textOf(rules) === textOf(this.#owner.access())) return
     await this.#budget.pay(payer, ownerCost(1))
     this.#owner.setAccess(rules)

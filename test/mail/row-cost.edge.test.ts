@@ -14,12 +14,12 @@ import { MailSocket } from './socket.edge.ts'
 /** Rows written for a mail that arrives alone. */
 const LETTER_ROWS = { put: 1, delivered: 0, taken: 1 } as const
 /** Once for each mailbox: its tables, its owner and its permissions. */
-const OPENING_ROWS = 10
-/** One-time prekeys of a publication. Each is a row. */
+const OPENING_ROWS = 8
+/** One-time prekeys of a publication. They share its row. */
 const PREKEYS = 64
-const PUBLISHING_ROWS = 1 + PREKEYS
+const PUBLISHING_ROWS = 1
 /** The most bytes on disk for a mailbox with prekeys and without mail. */
-const MAILBOX_BYTES = 168_000
+const MAILBOX_BYTES = 120_000
 /** The most bytes that a small mail adds, with its row. */
 const LETTER_BYTES = 4_700
 
