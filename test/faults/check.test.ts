@@ -109,6 +109,19 @@ it.each<[string, string, Step[]]>([
   ['slow-call', 'a call that times out after a minute', [calls(1, 'ada:1', 'request'), fails(61, 'timeout')]],
   ['foreign-error', 'an error without a code', [calls(1, 'ada:1', 'request'), fails(2, undefined)]],
   [
+    'reordered-message',
+    'mail from before a reload that arrives after later mail',
+    [
+      ...succeeds(1, 'ada:1', 'mail', TO_BOB),
+      ended(2, 'ada', 'closed'),
+      [3, { type: 'started', client: 'reloaded', identity: 'ada', device: 'ada' }],
+      ...succeeds(4, 'reloaded:1', 'mail', TO_BOB),
+      receives(5, 'bob', 'reloaded:1', 'mail'),
+      receives(6, 'bob', 'ada:1', 'mail'),
+    ],
+  ],
+  ['lost-broadcast', 'a loss from a known sender that is reported only as that of a visitor', [...BROADCAST, [9, { type: 'missed-visitor', client: 'bob' }]]],
+  [
     'peer-event-order',
     'an update after a leave',
     [ended(1, 'bob', 'closed'), sees(1, 'ada', 'leave', 'bob'), sees(2, 'ada', 'update', 'bob')],
