@@ -6,10 +6,10 @@
 // 2. Nothing is sent on a socket before its welcome and whole roster came.
 // 3. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the machine cannot spin.
 
+import { knowsAllDeparted } from '../departures.ts'
 import type { Machine } from '../machine-interface.ts'
 import { PONG_TIMEOUT_MS } from '../reconnecting-socket/limits.ts'
 import { ReconnectingSocket, type SocketState } from '../reconnecting-socket/reconnecting-socket.ts'
-import { knowsAllDeparted } from '../room/departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../room/limits.ts'
 import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { framesOf } from '../wire/batch.ts'

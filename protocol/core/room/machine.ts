@@ -9,6 +9,7 @@
 // The host stores the members: in socket attachments at the edge, in memory in the simulator. The machine reads only those it needs. To
 // relay one frame in a room of 1,000, it reads two.
 
+import { type Departures, newestDepartures, withDeparture } from '../departures.ts'
 import type { DropReason } from '../drops.ts'
 import type { Machine } from '../machine-interface.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../negotiation/limits.ts'
@@ -31,7 +32,6 @@ import type { JoinFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
 import { MESSAGE_BYTES_MAX } from '../wire/limits.ts'
 import { addressOf } from '../wire/member-address.ts'
 import type { RoomConfig } from './config.ts'
-import { type Departures, newestDepartures, withDeparture } from './departures.ts'
 import {
   CONNECTIONS_OF_PEER_MAX,
   HELLO_BYTES_MAX,

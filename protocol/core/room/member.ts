@@ -2,11 +2,11 @@
 
 import { GRANT_BYTES } from '../crypto/admission/pass.ts'
 import { concat } from '../crypto/suite.ts'
+import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 import { FULL } from '../rate-limit/token-bucket.ts'
 import { equalBytes } from '../wire/bytes.ts'
 import { PEER_BYTES, SESSION_BYTES } from '../wire/frame-registry.ts'
 import type { RosterMember } from '../wire/frames.ts'
-import { DEPARTED_BYTES, type Departures } from './departures.ts'
 
 /** The machine changes the fields that are not readonly. Then it emits `save`. */
 export interface Member extends RosterMember {

@@ -52,7 +52,7 @@ export interface WelcomeFrame {
   readonly tokensBurst: number
   readonly bytesPerSecond: number
   readonly bytesBurst: number
-  /** See ../room/departures.ts. */
+  /** See ../departures.ts. */
   readonly departures: number
   readonly departed: Uint8Array
 }

@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { GRANT_BYTES } from '../../../protocol/core/crypto/admission/pass.ts'
-import { newestDepartures } from '../../../protocol/core/room/departures.ts'
+import { newestDepartures } from '../../../protocol/core/departures.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'

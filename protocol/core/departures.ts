@@ -5,7 +5,7 @@
 // attachments. A room that has lost the record, because it was empty or restarted, starts counting from the current time. That does not match
 // any earlier count, so members assume the worst.
 
-import { equalBytes } from '../wire/bytes.ts'
+import { equalBytes } from './wire/bytes.ts'
 
 /** A departed member is named by the first bytes of its session. */
 const TAG_BYTES = 4
