@@ -120,7 +120,11 @@ it.each<[string, string, Step[]]>([
       receives(6, 'bob', 'ada:1', 'mail'),
     ],
   ],
-  ['lost-broadcast', 'a loss from a known sender that is reported only as that of a visitor', [...BROADCAST, [9, { type: 'missed-visitor', client: 'bob' }]]],
+  [
+    'lost-broadcast',
+    'a loss from a known sender that is reported only as that of a visitor',
+    [...BROADCAST, [9, { type: 'missed-visitor', client: 'bob' }]],
+  ],
   [
     'peer-event-order',
     'an update after a leave',
