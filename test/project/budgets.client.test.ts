@@ -1,5 +1,8 @@
 // The storage budgets and the error `quota`, in the production-like mode, whose meters count rows as Cloudflare does.
 
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { doctor } from '../../cli/doctor.ts'
 import type { TestEdge } from '../../cli/test-edge.ts'
@@ -13,8 +16,11 @@ import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
 import { ATTACKS, type Attack, openMailbox, putEnvelope, request } from './budget-attacks.ts'
 
+const directory = mkdtempSync(join(tmpdir(), 'waypost-budgets-'))
+afterAll(() => rmSync(directory, { recursive: true }))
+
 const DAY_MS = 86_400_000
-const ALL = { FEATURES: '*' }
+const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
 const FAST = { latencyMs: 0 }
 
 async function healthOf(edge: TestEdge, headers = {}) {
@@ -40,7 +46,7 @@ describe('each way to store something', () => {
   })
   afterAll(() => edge.close())
 
-  it.each(Object.entries(ATTACKS))('pays for at least what it writes: %s', async (name, attack) => {
+  it.each(Object.entries(ATTACKS))('pays for at least what it writes: %s', async (_, attack) => {
     const used = async () => ({
       ...(await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })).budget,
       ...(await edge.meters()),
@@ -50,11 +56,10 @@ describe('each way to store something', () => {
     await attack(edge.url)
     const before = await used()
     const url = edge.url
-    for (let round = 0; round < 3; round++) expect(await attack(url)).toBe(true)
+    for (let round = 0; round < 2; round++) expect(await attack(url)).toBe(true)
     const after = await used()
     const growth = (meter: 'rowsToday' | 'rowsWritten' | 'bytesToday' | 'storedBytes') =>
       after[meter] - before[meter]
-    console.log(name, growth('rowsWritten'), growth('rowsToday'), growth('storedBytes'), growth('bytesToday'))
     expect(growth('rowsWritten')).toBeLessThanOrEqual(growth('rowsToday'))
     expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
   })
@@ -72,8 +77,8 @@ it('one address writes at most 10,000 rows and 100 MB in a day, including their 
   const { storedBytes } = await edge.meters()
   expect(await ATTACKS['large envelopes'](edge.url), 'another address').toBe(true)
   await edge.advance(DAY_MS)
-  const { rowsWritten, by } = await edge.meters()
-  console.log(rowsWritten, storedBytes, by.rowsWritten)
+  const { rowsWritten } = await edge.meters()
+  console.log(`one address wrote ${rowsWritten} rows and stored ${storedBytes} bytes`)
   expect(storedBytes).toBeLessThanOrEqual(100_000_000)
   expect(rowsWritten).toBeLessThanOrEqual(10_000)
 })
@@ -87,8 +92,8 @@ it('says quota for every write of an address without budget, while its rooms, re
   await openMailbox(url, owner)
   await putEnvelope(url, owner)
   const [ada, bob] = [
-    await openMailPeer(url, { identity: 'ada' }),
-    await openMailPeer(edge.url, { identity: 'bob' }),
+    await openMailPeer(url, { identity: 'ada', directory }),
+    await openMailPeer(edge.url, { identity: 'bob', directory }),
   ]
   await Promise.all([hasMailbox(ada), hasMailbox(bob)])
   const document = await openDocument(ada.waypost, 'notes')

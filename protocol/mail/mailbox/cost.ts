@@ -15,7 +15,7 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
   keptDays: MAILBOX_ABANDONED_MS / DAY_MS,
 })
 
-/** The tables, the access rules, an expiry with its alarm, and an entry in the list of backups. */
+/** The tables, the access rules, an expiry with its alarm, and entries in the metrics and the list of backups. */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
 /** The device list, and the prekeys and the subscription of a device that is evicted. */
 export const NEW_DEVICE_COST = ownerCost(4)
@@ -26,12 +26,12 @@ export const PREKEY_DRAW_COST = ownerCost(2)
 export const publicationCost = (bytes: number) => ownerCost(5, bytes)
 
 /**
- * An envelope is written and deleted, and may set the alarm. One that expires within a day may also make the alarm ring and be set
+ * An envelope is written and deleted, the metrics store both changes, and it may set the alarm. One that expires within a day may also make the alarm ring and be set
  * again. `extraRows` are those of other features, such as push.
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
   return {
-    rows: (ttlMs < DAY_MS ? 4 : 3) + extraRows,
+    rows: (ttlMs < DAY_MS ? 6 : 5) + extraRows,
     bytes: bytes + KIB,
     keptDays: MAIL_TTL_MAX_MS / DAY_MS,
   }
