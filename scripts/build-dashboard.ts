@@ -1,8 +1,8 @@
 // Builds the files that an edge serves: the dashboard, and the client for pages without a bundler.
 
+import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, parse } from 'node:path'
-import { gzipSync } from 'node:zlib'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
 import { browserBundle } from './bundle.ts'
@@ -55,7 +55,10 @@ export async function dashboardFiles(
 export async function packedDashboard(plugins?: readonly ClientPlugin[]) {
   const files = [...(await dashboardFiles(plugins))].map(([name, content]) => [
     name,
-    gzipSync(content, { level: 9 }).toString('base64'),
+    {
+      text: new TextDecoder().decode(content),
+      etag: `"${hash('sha256', content, 'base64url').slice(0, 22)}"`,
+    },
   ])
   return { headers: DASHBOARD_HEADERS, files: Object.fromEntries(files) }
 }

@@ -18,10 +18,10 @@ interface Configurable {
   configure?(option: unknown): unknown
 }
 
-/** The built dashboard. Each file is base64 of gzip. */
+/** The built dashboard. Its files are plain text, because decompressing one takes most of the CPU time that a free request may use. */
 export interface DashboardFiles {
   readonly headers: Readonly<Record<string, string>>
-  readonly files: Readonly<Record<string, string>>
+  readonly files: Readonly<Record<string, { readonly text: string; readonly etag: string }>>
 }
 
 interface Mounted {
@@ -52,7 +52,7 @@ export function edgeWith(
         if (url.pathname.startsWith(`${base}/`)) url.pathname = url.pathname.slice(base.length)
         const file = /^\/([\w.-]*)$/.exec(url.pathname)?.[1]
         if (file !== undefined && request.method === 'GET') {
-          const found = fileOf(await loadDashboard(), file || 'index.html')
+          const found = fileOf(await loadDashboard(), file || 'index.html', request)
           if (found !== undefined) return found
         }
         return worker.fetch(new Request(url, request), env, context)
@@ -83,11 +83,14 @@ function configured(
   return all
 }
 
-function fileOf({ files, headers }: DashboardFiles, name: string): Response | undefined {
-  const content = Object.hasOwn(files, name) ? files[name] : undefined
-  if (content === undefined) return undefined
-  const bytes = Uint8Array.from(atob(content), (character) => character.charCodeAt(0))
-  const body = new Blob([bytes]).stream().pipeThrough(new DecompressionStream('gzip'))
+function fileOf({ files, headers }: DashboardFiles, name: string, request: Request): Response | undefined {
+  const file = Object.hasOwn(files, name) ? files[name] : undefined
+  if (file === undefined) return undefined
   const type = TYPES[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'
-  return new Response(body, { headers: { ...headers, 'Content-Type': type, 'Cache-Control': 'no-cache' } })
+  // The tag comes back with the prefix W/ if Cloudflare has compressed the file.
+  const isUnchanged = request.headers.get('If-None-Match')?.includes(file.etag)
+  return new Response(isUnchanged ? null : file.text, {
+    status: isUnchanged ? 304 : 200,
+    headers: { ...headers, 'Content-Type': type, 'Cache-Control': 'no-cache', ETag: file.etag },
+  })
 }

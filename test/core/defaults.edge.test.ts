@@ -1,8 +1,8 @@
 // What an edge refuses unless its settings ask for it: networks other than `default`, and optional features.
 
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { withCore } from '../../workers/core/index.ts'
-import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
+import { exportedFeatures, OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
 import * as features from '../../workers/features.ts'
 import { askWith } from './rooms.edge.ts'
 
@@ -55,6 +55,15 @@ it('FEATURES: disables exactly the routes of the optional features that it does 
 
 it('FEATURES: a misspelt name is a configuration error', async () => {
   expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
+})
+
+it('own Worker: names the configuration entries that an exported feature still needs', async () => {
+  exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
+  onTestFinished(() => void delete exportedFeatures.extra)
+  expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({
+    code: 'misconfigured',
+    message: expect.stringContaining('{ "name": "EXTRAS", "class_name": "Extra" }'),
+  })
 })
 
 it('NETWORK_VIEW: an open local edge shows its peers to local pages, but not to pages from the internet', async () => {

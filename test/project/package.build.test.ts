@@ -147,6 +147,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
   it("package: mounts the edge in an application's own Worker, beside its own routes", async () => {
     const worker = `import { edge } from 'waypost/edge'
 export * from 'waypost/edge/objects'
+export * from 'waypost/edge/ipfs'
 const waypost = edge<Env>({ path: '/p2p' })
 interface Env { readonly PASS_SECRET: string }
 export default {
@@ -186,6 +187,16 @@ export default {
         [200, 'text/javascript'],
         [200, 'text/javascript'],
       ])
+      const etag = (await harness.fetch('/p2p/waypost.js')).headers.get('ETag') ?? ''
+      expect((await harness.fetch('/p2p/waypost.js', { headers: { 'If-None-Match': etag } })).status).toBe(
+        304,
+      )
+      expect((await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status).toBe(200)
+      // IPFS routing is exported above, so it gets as far as rejecting this CID. PeerJS is not.
+      expect((await harness.fetch('/p2p/routing/v1/providers/no-cid')).status).toBe(422)
+      expect(await (await harness.fetch('/p2p/compat/peerjs')).text()).toContain(
+        "export * from 'waypost/edge/peerjs'",
+      )
     } finally {
       await harness.close()
     }

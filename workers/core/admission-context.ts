@@ -73,6 +73,16 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   }
 }
 
+/** Runs the suite's self-test while the isolate starts. If it fails, the first request repeats it and reports the error. */
+export function prepareSuite(): void {
+  nativeSuite().then(
+    (tested) => {
+      suite ??= tested
+    },
+    () => {},
+  )
+}
+
 async function nativeSuite(): Promise<PlatformSuite> {
   try {
     return await platformSuite(crypto.subtle as unknown as Subtle)

@@ -11,6 +11,7 @@ import type { Priority } from '../../protocol/core/priority-queue.ts'
 import { problemsIn } from '../../protocol/core/settings/setting-types.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
 import { checkAccess } from './access/route-access.ts'
+import { prepareSuite } from './admission-context.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
@@ -96,6 +97,11 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     )
   app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
   app.onError(answerError)
+  // An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. So what the first request would prepare is
+  // prepared now: hono builds its router at the first match, and V8 compiles the parsers of the settings when they first run.
+  app.router.match('GET', '/')
+  problemOf({ PASS_SECRET: 'A'.repeat(43) } as Env)
+  prepareSuite()
 
   return {
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {

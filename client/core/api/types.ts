@@ -33,7 +33,7 @@ export type On<Events> = <Name extends keyof Events>(event: Name, listener: Even
 // ---- the client --------------------------------------------------------------------------------------------------
 
 export interface ConnectOptions extends Limits {
-  /** Peers of different networks never meet. The dashboard shows one network at a time. Default: 'default'. */
+  /** Peers of different networks never meet. The edge's setting NETWORKS must list any name but the default, 'default'. */
   readonly network?: string
   /** Keeps the same id across reloads, on this device and for all its tabs. Default: a new id each time. */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
