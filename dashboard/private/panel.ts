@@ -19,12 +19,15 @@ export class PrivatePanel {
   )
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
+    if (this.element.hidden) return
     const read = ({ hops, users }: Record<string, unknown>) =>
       `${counted(hops, 'hop')} and ${counted(users, 'user')}.`
     const answer = await requestJson(`network/private?network=${encodeURIComponent(network)}`, read, {
       signal,
     })
     if (signal.aborted) return
+    // Most edges do not enable private routes. That is no problem to show, and no reason to ask again.
+    this.element.hidden = 'failure' in answer && answer.failure.code === 'disabled'
     setText(this.#said, 'failure' in answer ? `This cannot be shown: ${answer.failure.words}` : answer.value)
   }
 }
