@@ -56,6 +56,7 @@ it('deploy: shows the admin token although it fails after the upload, and the ne
   const [plain, full] = api.uploads as [Upload, Upload]
   expect(featuresIn(plain)).toEqual([])
   expect(plain.classes).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
+  expect(plain.classes.length).toBeLessThanOrEqual(7)
   expect(featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
   for (const { observability } of api.uploads)
