@@ -3,7 +3,8 @@
 import { createEdge } from './core/edge.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
 import { withCore } from './core/index.ts'
-import { exportedFeatures, exportLine, OPTIONAL_FEATURES } from './core/optional-features.ts'
+import { exportedFeatures, exportLine } from './core/middleware/enabled.ts'
+import { OPTIONAL_FEATURES } from './core/optional-features.ts'
 
 export interface EdgeOptions {
   /** The path of the edge. Requests for other paths are handled as if the edge were at the root. Default: '/edge'. */

@@ -149,7 +149,8 @@ export class MailboxApi {
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const answer = { status: response.status, body }
       const { code, message } = errorOf(answer)
-      if (code === 'not-allowed') this.#denied(new WaypostError('not-allowed', String(message)))
+      if (code === 'not-allowed' || code === 'network-denied')
+        this.#denied(new WaypostError('not-allowed', String(message)))
       return answer
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)

@@ -2,7 +2,8 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { withCore } from '../../workers/core/index.ts'
-import { exportedFeatures, OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
+import { exportedFeatures } from '../../workers/core/middleware/enabled.ts'
+import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
 import * as features from '../../workers/features.ts'
 import { askWith } from './rooms.edge.ts'
 

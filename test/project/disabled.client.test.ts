@@ -1,14 +1,18 @@
 // On an edge with default settings, the caller of the SDK learns which line enables what it tried to use.
 
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { connect } from '../../client/index.ts'
+
 import { openPrivateRoutes } from '../../client/private/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
+import { connect } from '../support/relay-client.ts'
 
 let edge: TestEdge
 beforeAll(async () => {
@@ -20,15 +24,17 @@ const naming = (line: string) => ({ code: 'not-allowed', message: expect.stringC
 
 it('disabled: an unlisted network is refused with the line that lists it', async () => {
   const refusal = naming('NETWORKS = "staging"')
-  await using waypost = await connect(edge.url, { network: 'staging' })
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-disabled-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
   await expect.soft(waypost.join('lobby')).rejects.toMatchObject(refusal)
   await expect.soft(openDht(waypost).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
   await using other = await connect(edge.url)
   await expect.soft(waypost.channel('mail').send('hello', { to: other.id })).rejects.toMatchObject(refusal)
   await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)
-  await expect
-    .soft(openDocument(waypost, 'notes', { password: 'a long password' }))
-    .rejects.toMatchObject(refusal)
+  // A document opens without the edge, and reports the refusal later.
+  const document = await openDocument(waypost, 'notes', { password: 'a long password' })
+  await expect.poll(() => document.error).toMatchObject(refusal)
 })
 
 it('disabled: agreement and private routes are refused with the line that enables them', async () => {

@@ -17,12 +17,11 @@ import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } 
 import { breakersOf } from './metrics/counters.ts'
 import { measure, shedLoad } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
+import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
 import { shedEarly } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
-import { refuseUnlistedNetwork } from './networks.ts'
-import { missingBinding, refuseDisabled } from './optional-features.ts'
 import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
@@ -73,14 +72,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
-    return (
-      checkRequest(c) ??
-      (await filter(c)) ??
-      (await checkRates(c)) ??
-      refuseDisabled(c) ??
-      refuseUnlistedNetwork(c) ??
-      shedLoad(c, next)
-    )
+    return (await refusalOf(c)) ?? shedLoad(c, next)
   }
 
   app.use(nameRequest, enter, responseHeaders, check, completeAudit)
@@ -97,11 +89,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     )
   app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
   app.onError(answerError)
-  // An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. So what the first request would prepare is
-  // prepared now: hono builds its router at the first match, and V8 compiles the parsers of the settings when they first run.
-  app.router.match('GET', '/')
-  problemOf({ PASS_SECRET: 'A'.repeat(43) } as Env)
-  prepareSuite()
+  warmUp(app, problemOf)
 
   return {
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
@@ -109,6 +97,22 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       return tell({ request, response, env, context })
     },
   }
+}
+
+/**
+ * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. So this does at startup what the first request
+ * would have to: hono builds its router at the first match, and V8 compiles the parsers of the settings when they first run.
+ */
+function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
+  app.router.match('GET', '/')
+  checkSettings({ PASS_SECRET: 'A'.repeat(43) } as Env)
+  prepareSuite()
+}
+
+/** Runs the checks that apply to every route. */
+async function refusalOf(c: EdgeContext): Promise<Response | undefined> {
+  const refused = checkRequest(c) ?? (await filter(c)) ?? (await checkRates(c))
+  return refused ?? refuseDisabled(c) ?? refuseUnlistedNetwork(c)
 }
 
 async function filter(c: EdgeContext): Promise<Response | undefined> {

@@ -10,6 +10,7 @@ import {
   STAMP_BITS,
   STAMP_BITS_MAX,
 } from '../../../protocol/core/crypto/admission/limits.ts'
+import { isNetworkName } from '../../../protocol/core/names.ts'
 import { PATH_CENTS_MAX } from '../../../protocol/core/paths/limits.ts'
 import { RATE_CONNECTIONS } from '../../../protocol/core/rate-limit/connection-limit.ts'
 import * as limits from '../../../protocol/core/rate-limit/gateway-limits.ts'
@@ -40,7 +41,6 @@ import {
   TURN_LIFETIME_MS,
 } from '../../../protocol/core/turn/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
-import { NETWORKS } from '../networks.ts'
 import { FEATURES } from '../optional-features.ts'
 import {
   parseBase,
@@ -60,6 +60,16 @@ const allowed = (names: string) =>
 
 /** Cloudflare's public server. */
 const STUN_URL = 'stun:stun.cloudflare.com:3478'
+
+const NETWORKS = text<readonly string[]>(
+  'networks to serve besides `default`, separated by commas. `team-*`: all that begin with `team-`. `*`: all',
+  '',
+  'must be names of networks, separated by commas, each with an optional * at its end',
+  (given) => {
+    const patterns = given.match(/[^\s,]+/g) ?? []
+    return patterns.every((each) => isNetworkName(each.replace(/\*$/, 'x'))) ? patterns : undefined
+  },
+)
 
 const CLIENTS = {
   ROOM_REGION: text<string>(

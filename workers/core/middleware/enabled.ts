@@ -1,0 +1,57 @@
+// Refuses what the deployment has not enabled, and names the line that enables it: optional features, and networks other than `default`.
+// Each network has its own objects and limits, so a stranger who could invent names could multiply both.
+
+import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/names.ts'
+import type { EdgeContext, EdgeFeature } from '../feature.ts'
+import { OPTIONAL_FEATURES } from '../optional-features.ts'
+import { refuse, setSocketRefusal } from '../refusal.ts'
+
+/** The features that an application's Worker has exported. Each `waypost/edge/NAME` adds its own when it is loaded. */
+export const exportedFeatures: Record<string, EdgeFeature> = {}
+
+/** The line with which an application's own Worker enables a feature. */
+export const exportLine = (name: string) => `export * from 'waypost/edge/${name}'`
+
+/** Refuses a request to a feature that is not enabled. The message fits the 123 bytes of a socket's close reason. */
+export function refuseDisabled(c: EdgeContext): Response | undefined {
+  const { path } = c.req
+  const [name, optional] = Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path)) ?? []
+  if (name === undefined || name in exportedFeatures) return undefined
+  const isListed = c.get('settings').FEATURES.includes(name)
+  if (isListed && c.get('features').some((feature) => feature.name === name)) return undefined
+  if (optional?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, optional.socketRefusal)
+  // Every configuration that we write has the setting, except that of an application's own Worker.
+  const isOwnWorker = isListed || c.env.FEATURES === undefined
+  const advice = isOwnWorker
+    ? `add this line to your Worker: ${exportLine(name)}`
+    : `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
+  const message = `${name} is disabled; ${advice}`
+  return refuse(c, 403, 'disabled', message, { detail: message })
+}
+
+/** Cloudflare creates a class only if the configuration declares it. Returns what to add if that of an exported feature is missing. */
+export function missingBinding(env: object): string | undefined {
+  const objects = Object.values(exportedFeatures).flatMap((feature) => Object.entries(feature.objects ?? {}))
+  const [binding, name] = objects.find(([each]) => !(each in env)) ?? []
+  return (
+    binding &&
+    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${name}" } to durable_objects.bindings, ` +
+      `and "${name}": { "type": "durable-object", "storage": "sqlite" } to exports`
+  )
+}
+
+function isServed(patterns: readonly string[], network: string): boolean {
+  const matches = (each: string) =>
+    each.endsWith('*') ? network.startsWith(each.slice(0, -1)) : each === network
+  return network === DEFAULT_NETWORK || patterns.some(matches)
+}
+
+/** Refuses a request that names a network which this edge does not serve. The routes themselves refuse invalid names. */
+export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
+  const named = [c.get('route')?.network?.(c) ?? DEFAULT_NETWORK, ...(c.req.queries('network') ?? [])]
+  const unlisted = named.find((each) => !isServed(c.get('settings').NETWORKS, each) && isNetworkName(each))
+  if (unlisted === undefined) return undefined
+  // The name comes last, because a socket's close reason may be cut off.
+  const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`
+  return refuse(c, 403, 'network-denied', message, { detail: message })
+}
