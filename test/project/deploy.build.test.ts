@@ -11,12 +11,12 @@ import { readJson } from './repository-files.ts'
 
 /** Text from the code of each optional feature, which survives minification. */
 const TRACES = {
-  agreement: 'AGREEMENT_PASSWORD_ROOMS',
+  agreement: 'this room may have no agreement',
   ipfs: 'application/vnd.ipfs.ipns-record',
   parties: 'x-partykit-props',
   peerjs: 'PeerJS server of Waypost',
   private: '/v1/private/hops',
-  tracker: 'info_hash',
+  tracker: 'WebSocket of a WebTorrent tracker',
   'y-webrtc': 'signaling socket of a y-webrtc client',
   'y-websocket': 'Yjs was already imported',
 }
