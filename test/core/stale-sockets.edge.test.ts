@@ -1,7 +1,10 @@
 // What makes a room close sockets that an earlier deployment admitted. test/project/stale-sockets.client.test.ts covers all objects.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
-import { expect, it, vi } from 'vitest'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import { Sockets } from '../../durable-objects/core/sockets.ts'
+import { RECORD_VERSION } from '../../protocol/core/room/member.ts'
 import { createEdge } from '../../workers/core/edge.ts'
 import { RoomSocket } from '../support/edge/socket.ts'
 import { deployedWith, roomObject } from './rooms.edge.ts'
@@ -46,15 +49,12 @@ it('a room that wakes after an unrelated change keeps its sockets', async () => 
   })
 })
 
-it('a room closes sockets whose attachments have another version', async () => {
-  const expectClosed = await sleepingRoom('version')
+it('sockets whose attachments have another version are closed', async () => {
+  const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
-    const getTags = ctx.getTags.bind(ctx)
-    vi.spyOn(ctx, 'getTags').mockImplementation((socket) =>
-      getTags(socket).map((tag) => tag.replace(/^version:.*/, 'version:0')),
-    )
+    expect(new Sockets(ctx, env as object, { version: RECORD_VERSION + 1 }).all.size).toBe(0)
   })
-  await expectClosed()
+  expect((await member.closing()).reason).toBe('edge-changed')
 })
 
 it('a room that is still awake closes its sockets when the Worker admits a newcomer under other settings', async () => {

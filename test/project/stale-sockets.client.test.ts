@@ -144,7 +144,7 @@ async function deploy(
   await edge.deploy({ vars })
   const old = sockets.filter(({ readyState }) => readyState === WebSocket.OPEN)
   for (const socket of old) socket.received = 0
-  const kindOf = ({ url }: WebSocket) => new URL(url).pathname.split('/')[2]
+  const kindOf = ({ url }: WebSocket) => /\/(?:v1|compat|parties)\/([\w-]+)/.exec(url)?.[1]
   expect(new Set(old.map(kindOf))).toEqual(
     new Set(
       'rooms mailboxes topics documents agreements y-websocket peerjs tracker y-webrtc chat'.split(' '),
@@ -228,8 +228,8 @@ it('a ban closes the open sockets of a topic, a document and an agreement', { ta
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
   await edge.advance(COPY_FRESH_MS + 1_000)
-  // An object checks the list when it has a newcomer, or enough messages.
-  await openEverything(edge, 'ada', {})
+  // A newcomer makes an object refresh the list, and the next message makes it apply the list.
+  await (await openEverything(edge, 'ada', {})).topic.send('hello')
   await expect.poll(() => open.map(({ closeReason }) => closeReason)).toEqual(Array(3).fill('blacklisted'))
 })
 

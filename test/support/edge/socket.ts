@@ -176,6 +176,8 @@ export class RoomSocket {
    */
   heard(): string[] {
     return this.frames.map((frame) => {
+      // The count of departures starts from the clock, so it differs between two runs of a conversation.
+      if (frame.kind === 'welcome') return `welcome ${toHex(encode({ ...frame, departures: 0 }))}`
       if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`
       return [`roster ${frame.last}`, ...frame.members.map(describeMember).sort()].join('; ')
     })
