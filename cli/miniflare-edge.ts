@@ -120,7 +120,7 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
   }
 }
 
-async function control(origin: URL, method: string, args: readonly unknown[]): Promise<unknown> {
+export async function control(origin: URL, method: string, args: readonly unknown[]): Promise<unknown> {
   const response = await fetch(new URL(CONTROL_PATH, origin), {
     method: 'POST',
     body: JSON.stringify([method, ...args]),
@@ -148,15 +148,7 @@ function packagedBuild(): EdgeBuild {
 function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   const { build = packagedBuild(), cloud, vars, stateFolder, onLog = console.log, onTail } = options
   const { compatibility_date: compatibilityDate, compatibility_flags, durable_objects } = build.config
-  const classes = Object.fromEntries(
-    durable_objects.bindings.map(({ name, class_name }) => [name, class_name]),
-  )
-  const platform = {
-    ...CLOUD,
-    ...(cloud === true ? {} : cloud || PLAIN),
-    vars: { ...build.config.vars, ...vars },
-    classes,
-  }
+  const { bindings } = durable_objects
   const manifest = (main: string) => ({
     mainModule: 'main.js',
     modules: {
@@ -168,15 +160,19 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
     name: 'edge',
     compatibilityDate,
     compatibilityFlags: [...compatibility_flags, 'unsafe_module'],
-    manifest: manifest(mainModule(build.edge, platform)),
-    env: Object.fromEntries(
-      Object.entries(classes).map(([binding, exportName]) => [
-        binding,
-        { type: 'durable-object', worker: 'edge', exportName } as const,
+    manifest: manifest(mainModule(build, cloud)),
+    env: Object.fromEntries([
+      ...Object.entries({ ...build.config.vars, ...vars }).map(([name, value]) => [
+        name,
+        { type: 'text', value: `${value}` },
       ]),
-    ),
+      ...bindings.map(({ name, class_name }) => [
+        name,
+        { type: 'durable-object', worker: 'edge', exportName: class_name },
+      ]),
+    ]),
     exports: Object.fromEntries(
-      Object.values(classes).map((name) => [name, { type: 'durable-object', storage: 'sqlite' } as const]),
+      bindings.map(({ class_name }) => [class_name, { type: 'durable-object', storage: 'sqlite' } as const]),
     ),
     tailConsumers: onTail ? [{ worker: 'tail' }] : [],
   }
@@ -206,7 +202,14 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   }
 }
 
-function mainModule(edge: string, options: PlatformOptions): string {
+/** Returns the module that runs the edge inside the platform. It imports `build.platform` as platform.js, and needs the flag `unsafe_module`. */
+export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
+  const { bindings } = config.durable_objects
+  const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
+  const options: PlatformOptions = { ...CLOUD, ...(cloud === true ? {} : cloud || PLAIN), classes }
+  const exports = bindings.map(
+    ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
+  )
   return `import * as workers from 'cloudflare:workers'
 import { Platform } from './platform.js'
 const require = () => workers
@@ -216,8 +219,6 @@ ${edge}
 return module.exports
 }
 const platform = new Platform(load, workers.env, ${JSON.stringify(options)})
-${Object.entries(options.classes)
-  .map(([binding, name]) => `export const ${name} = platform.objectClass('${binding}')`)
-  .join('\n')}
+${exports.join('\n')}
 export default { fetch: (request, env, context) => platform.fetch(request, context) }`
 }

@@ -20,7 +20,6 @@ export interface CloudOptions {
 }
 
 export interface PlatformOptions extends Required<CloudOptions> {
-  readonly vars: Vars
   /** The class of each Durable Object binding. */
   readonly classes: Readonly<Record<string, string>>
 }
@@ -66,8 +65,8 @@ export interface Controls {
 
 /** The calls that `waypost/test` makes on its own. */
 export interface Housekeeping {
-  /** Does what the platform does in the background: alarms, hibernation and random eviction. */
-  tick(): Promise<void>
+  /** Does what the platform does in the background: alarms, hibernation and random eviction. Returns the number of random evictions. */
+  tick(): Promise<number>
   /** Reports a short text message from a client. Objects never see the pings that the runtime answers, so they are counted this way. */
   countPing(socketId: string, text: string): Promise<void>
 }

@@ -17,6 +17,8 @@ export interface ClusterOptions {
   /** Default: 1. All clients list the edges in the same order. */
   readonly edges?: number
   readonly vars?: EdgeVars
+  /** Above 0, the edges run in the production-like mode, and evict a random idle object this often. */
+  readonly evictionsPerSecond?: number
 }
 
 /** All clients have the same address, and so share its quotas. Documents get many checkpoints. */
@@ -63,7 +65,7 @@ export class Cluster implements AsyncDisposable {
   static async start(
     name: string,
     seed: number,
-    { edges = 1, vars = {} }: ClusterOptions = {},
+    { edges = 1, vars = {}, evictionsPerSecond = 0 }: ClusterOptions = {},
   ): Promise<Cluster> {
     const cluster = new Cluster(name, seed, vars)
     const heard = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
@@ -71,7 +73,8 @@ export class Cluster implements AsyncDisposable {
       // Separate deployments do not accept each other's passes.
       const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
       const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', heard }
-      cluster.edges.push(await LocalEdge.start(options))
+      const cloud = { evictionsPerSecond, seed, plan: 'paid' } as const
+      cluster.edges.push(await LocalEdge.start({ ...options, ...(evictionsPerSecond > 0 && { cloud }) }))
     }
     return cluster
   }

@@ -10,7 +10,16 @@ import { SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
 /** A job mostly waits, and needs about a fifth of a core. Half of the machine stays free, because late timers look like faults. */
 const JOBS_AT_ONCE = Number(process.env.FAULT_JOBS ?? Math.ceil(2.5 * availableParallelism()))
 
-const ALL_SCENARIOS = { ...SCENARIOS, short: SHORT_SCENARIO }
+const EVICTIONS_PER_SECOND = 5
+
+/** Each scenario also has a variant in the production-like mode, with short-lived isolates and random eviction. */
+const evicting = (name: string) => `${name}-evicting`
+const ALL_SCENARIOS = Object.fromEntries(
+  Object.entries({ ...SCENARIOS, short: SHORT_SCENARIO }).flatMap(([name, scenario]) => [
+    [name, scenario],
+    [evicting(name), { ...scenario, evictionsPerSecond: EVICTIONS_PER_SECOND }],
+  ]),
+)
 
 interface Job {
   readonly name: string
@@ -52,7 +61,7 @@ function scenarios(names: readonly string[]): LongRun['run'] {
   const job = (name: string, seed: number): Job => ({
     name: `--${name} --seed ${seed}`,
     async run() {
-      const { violations, counts, history } = await runScenario(name, ALL_SCENARIOS[name as 'short'], seed)
+      const { violations, counts, history } = await runScenario(name, ALL_SCENARIOS[name]!, seed)
       return {
         counts,
         problems: violations.length === 0 ? [] : [...summarize(violations), `history: ${history}`],
@@ -79,6 +88,7 @@ function reproductions(names: readonly string[]): LongRun['run'] {
 export const runs: LongRuns = {
   reproductions: { run: reproductions(REPRODUCTION_NAMES) },
   scenarios: { size: 3, run: scenarios(Object.keys(SCENARIOS)) },
+  evicting: { size: 1, run: scenarios(Object.keys(SCENARIOS).map(evicting)) },
   ...Object.fromEntries([
     ...Object.keys(ALL_SCENARIOS).map((name) => [
       name,

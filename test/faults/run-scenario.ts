@@ -45,7 +45,8 @@ export async function runScenario(name: string, scenario: Scenario, seed: number
   }
   const events = readHistory(cluster.history)
   const found = violations(events).filter(({ rule }) => !scenario.exemptions?.includes(rule))
-  return { violations: found, counts: countsOf(events), history: cluster.history }
+  const evictions = cluster.edges.reduce((sum, edge) => sum + edge.evictions, 0)
+  return { violations: found, counts: { ...countsOf(events), evictions }, history: cluster.history }
 }
 
 async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Promise<void> {

@@ -3,17 +3,15 @@
 import { expect, it } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
 import { openClient } from '../support/clients.ts'
-import { buildFromSource, startCloudEdge } from '../support/cloud-edge.ts'
-import { sourceConfig } from '../support/local-edge.ts'
+import { startCloudEdge } from '../support/cloud-edge.ts'
+import { buildFromSource, sourceConfig } from '../support/local-edge.ts'
 
+const FIXTURE = 'test/project/cloud-fixture.edge.ts'
 const DAY_MS = 86_400_000
 
 async function startFixture(options: EdgeOptions = {}): Promise<TestEdge> {
   const durable_objects = { bindings: [{ name: 'NOTES', class_name: 'Notes' }] }
-  const build = await buildFromSource('test/project/cloud-fixture.edge.ts', {
-    ...sourceConfig(),
-    durable_objects,
-  })
+  const build = await buildFromSource(FIXTURE, { ...sourceConfig(), durable_objects }, FIXTURE)
   return startEdge({ cloud: true, build, ...options })
 }
 

@@ -12,7 +12,8 @@ import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { portOf, workerBundle } from '../../bench/server.ts'
-import type { EdgeBuild } from '../../cli/miniflare-edge.ts'
+import { control, type EdgeBuild, mainModule } from '../../cli/miniflare-edge.ts'
+import { type CloudOptions, TICK_MS } from '../../protocol/testing/controls.ts'
 import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
 import { cheapPlacesBundled } from './cheap-node-ids.ts'
@@ -42,6 +43,8 @@ export interface EdgeOptions {
   readonly classes?: readonly string[]
   /** Receives the log of the edge. By default, the log goes to the terminal. */
   readonly heard?: (text: string) => void
+  /** Runs the edge inside the simulated platform of `waypost/test`, for tests that also kill or freeze it. Clients keep their loopback address. */
+  readonly cloud?: CloudOptions
 }
 
 export class LocalEdge {
@@ -51,6 +54,9 @@ export class LocalEdge {
   #orphaned: () => void = () => {}
   #heard: ((text: string) => void) | undefined
   readonly #toml: string
+  #ticker: NodeJS.Timeout | undefined
+  /** How many objects the platform has evicted at random. */
+  evictions = 0
 
   private constructor(port: number, repository: string, classes: readonly string[]) {
     this.port = port
@@ -64,16 +70,19 @@ export class LocalEdge {
     entry,
     classes = [],
     heard,
+    cloud,
   }: EdgeOptions = {}): Promise<LocalEdge> {
     const edge = new LocalEdge(await freePort(), repository, classes)
     edge.#heard = heard
     mkdirSync(edge.objects)
-    const worker = await bundled({
-      ...workerBundle,
-      stdin: { contents: entryOf(edge.#toml, entry), resolveDir: repository },
-      plugins: [cheapPlacesBundled],
-    })
-    writeFileSync(join(edge.#folder, 'worker.js'), worker.get('stdin.js') ?? '')
+    if (cloud === undefined) {
+      const worker = await bundled({
+        ...workerBundle,
+        stdin: { contents: entryOf(edge.#toml, entry), resolveDir: repository },
+        plugins: [cheapPlacesBundled],
+      })
+      writeFileSync(join(edge.#folder, 'worker.js'), worker.get('stdin.js') ?? '')
+    } else edge.#addPlatform(await buildFromSource(entry), cloud)
     edge.#configure(vars)
     await edge.up()
     return edge
@@ -141,14 +150,53 @@ export class LocalEdge {
   }
 
   async stop(): Promise<void> {
+    clearTimeout(this.#ticker)
+    this.#ticker = undefined
     await this.kill()
     rmSync(this.#folder, { recursive: true, force: true })
   }
 
+  #addPlatform(build: EdgeBuild, cloud: CloudOptions): void {
+    writeFileSync(join(this.#folder, 'worker.js'), mainModule(build, cloud))
+    writeFileSync(join(this.#folder, 'platform.js'), build.platform)
+    this.#ticker = setTimeout(async () => {
+      // A tick fails while the edge is down.
+      this.evictions += Number(await control(new URL(this.url), 'tick', []).catch(() => 0))
+      this.#ticker?.refresh()
+    }, TICK_MS)
+  }
+
   #configure(vars: EdgeVars): void {
     const all = { ...deployed(this.#toml), ...TEST_VARS, ...vars }
-    writeFileSync(this.#config, configOf(this.#toml, this.port, this.objects, all))
+    writeFileSync(
+      this.#config,
+      configOf(this.#toml, this.port, this.objects, all, this.#ticker !== undefined),
+    )
   }
+}
+
+/** Bundles the edge and the simulated platform of `waypost/test` from the sources. */
+export async function buildFromSource(
+  entry = 'workers/index.ts',
+  config = sourceConfig(),
+  classes = 'workers/index.ts',
+): Promise<EdgeBuild> {
+  const bundle = async (contents: string, format: 'cjs' | 'esm') => {
+    const files = await bundled({
+      ...workerBundle,
+      stdin: { contents, resolveDir: root },
+      format,
+      external: [...workerBundle.external, 'workerd:*'],
+      define: { ...workerBundle.define, process: 'undefined' },
+      plugins: [cheapPlacesBundled],
+    })
+    return files.get('stdin.js') ?? ''
+  }
+  const [edge, platform] = await Promise.all([
+    bundle(`export * from './${classes}'\nexport { default } from './${entry}'`, 'cjs'),
+    bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
+  ])
+  return { config, edge, platform }
 }
 
 /** Reads wrangler.toml without loading wrangler, which takes a second. */
@@ -178,7 +226,7 @@ function deployed(toml: string): EdgeVars {
 }
 
 /** Translates the platform and object settings of wrangler.toml into a configuration for workerd. */
-function configOf(toml: string, port: number, objects: string, vars: EdgeVars): string {
+function configOf(toml: string, port: number, objects: string, vars: EdgeVars, hasPlatform: boolean): string {
   const flags = /^compatibility_flags = (\[.*\])/m.exec(toml)?.[1]
   const classes = [...toml.matchAll(/\{ name = (".*?"), class_name = (".*?") \}/g)]
   if (flags === undefined || classes.length === 0)
@@ -203,9 +251,9 @@ const config :Workerd.Config = (
   sockets = [(name = "http", address = "127.0.0.1:${port}", http = (cfBlobHeader = "Test-CF"), service = "edge")],
 );
 const edge :Workerd.Worker = (
-  modules = [(name = "worker.js", esModule = embed "worker.js")],
+  modules = [(name = "worker.js", esModule = embed "worker.js")${hasPlatform ? ', (name = "platform.js", esModule = embed "platform.js")' : ''}],
   compatibilityDate = "${setting(toml, 'compatibility_date')}",
-  compatibilityFlags = ${flags},
+  compatibilityFlags = ${hasPlatform ? flags.replace('[', '["unsafe_module", ') : flags},
   durableObjectNamespaces = [${namespaces.join(', ')}],
   durableObjectStorage = (localDisk = "objects"),
   bindings = [${bindings.join(', ')}],

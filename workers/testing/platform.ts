@@ -57,11 +57,11 @@ export class Platform implements Controls, Housekeeping {
   readonly #randomIsolate: () => number
   readonly #randomEviction: () => number
 
-  constructor(load: () => EdgeModule, namespaces: Namespaces, options: PlatformOptions) {
+  constructor(load: () => EdgeModule, env: object, options: PlatformOptions) {
     this.#load = load
-    this.#namespaces = namespaces
+    this.#namespaces = env as Namespaces
     this.#options = options
-    this.#vars = new Map(Object.entries(options.vars))
+    this.#vars = new Map(Object.entries(env).filter(([, value]) => typeof value === 'string'))
     this.#randomIsolate = seeded(options.seed)
     this.#randomEviction = seeded(options.seed)
     ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
@@ -154,12 +154,12 @@ export class Platform implements Controls, Housekeeping {
     ledger.limits = limits
   }
 
-  async tick(): Promise<void> {
+  async tick(): Promise<number> {
     await this.#catchUp()
-    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) return
+    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) return 0
     const idle = [...objects.values()].filter(isIdle)
     const chosen = idle[Math.floor(this.#randomEviction() * idle.length)]
-    await this.#hibernate((object) => object === chosen)
+    return this.#hibernate((object) => object === chosen)
   }
 
   async countPing(socketId: string, text: string): Promise<void> {
