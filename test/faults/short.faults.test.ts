@@ -7,9 +7,10 @@ import { runScenario, summarize } from './run-scenario.ts'
 import { SHORT_SCENARIO } from './scenarios.ts'
 
 // A passing run takes a little over a minute. A failing one waits for convergence until its deadline.
-it('delivery guarantees: hold while connections break, clients freeze and crash, and the edge restarts', async () => {
-  const { violations, counts } = await runScenario('ci', SHORT_SCENARIO, 1)
+it('delivery guarantees: hold while connections break, clients freeze and crash, objects are evicted, and the edge restarts', async () => {
+  const { violations, counts } = await runScenario('ci', { ...SHORT_SCENARIO, evictionsPerSecond: 5 }, 1)
   expect(summarize(violations)).toEqual([])
   expect(counts.deliveries).toBeGreaterThan(100)
+  expect(counts.evictions).toBeGreaterThan(0)
   expect(counts.direct).toBeGreaterThan(0)
 }, 360_000)

@@ -1,11 +1,15 @@
 // `waypost/test`, as the tests of an application use it.
 
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { startEdge } from '../../cli/test-edge.ts'
 import { buildEdge } from '../../scripts/build-edge.ts'
+import { CLI } from '../support/cli.ts'
+import { freePort } from '../support/local-edge.ts'
 import { connect } from '../support/relay-client.ts'
 import { reportOf } from '../support/report.ts'
 
@@ -58,4 +62,28 @@ it('advance(): connected clients stay in their room', async () => {
   await using bob = await connect(edge.url)
   expect((await bob.join('long')).peers.length).toBe(1)
   expect(states).toEqual([])
+})
+
+it('waypost dev --cloud: serves the dashboard and rooms, and prints what they would cost', {
+  tags: ['slow'],
+}, async () => {
+  const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))
+  const port = await freePort()
+  const child = spawn(process.execPath, [CLI, 'dev', '--cloud', '--port', `${port}`], { cwd })
+  const exited = once(child, 'exit')
+  let output = ''
+  for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk) => (output += chunk))
+  try {
+    await expect.poll(() => output).toContain('Waypost is running')
+    expect(await (await fetch(`http://127.0.0.1:${port}/`)).text()).toContain('<title>')
+    await using waypost = await connect(`http://127.0.0.1:${port}`)
+    await waypost.join('lobby')
+    await expect
+      .poll(() => output)
+      .toMatch(/Billed so far: [1-9]\d* Worker requests, [1-9]\d* object requests/)
+  } finally {
+    child.kill('SIGINT')
+    await exited
+    rmSync(cwd, { recursive: true })
+  }
 })
