@@ -18,8 +18,8 @@ import { body, saved, text } from '../documents/helpers.ts'
 import { wire as parties } from '../parties/library.ts'
 import { wire as peerjs } from '../peerjs/library.ts'
 import { openClient } from '../support/clients.ts'
-import { ADMIN_TOKEN, buildFromSource } from '../support/cloud-edge.ts'
-import { sourceConfig } from '../support/local-edge.ts'
+import { ADMIN_TOKEN } from '../support/cloud-edge.ts'
+import { buildFromSource, sourceConfig } from '../support/local-edge.ts'
 import { TEST_SECRET } from '../support/passes.ts'
 import type { NodeOptions } from '../support/relay-client.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
@@ -34,10 +34,8 @@ afterEach(() => vi.unstubAllGlobals())
 async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdge> {
   const config = sourceConfig()
   const bindings = [...config.durable_objects.bindings, { name: 'Chat', class_name: 'Chat' }]
-  const build = await buildFromSource('test/project/stale-sockets.edge.ts', {
-    ...config,
-    durable_objects: { bindings },
-  })
+  const entry = 'test/project/stale-sockets.edge.ts'
+  const build = await buildFromSource(entry, { ...config, durable_objects: { bindings } }, entry)
   const settings = {
     PASS_SECRET: TEST_SECRET,
     STAMP_BITS: 4,
