@@ -59,6 +59,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     }
     this.add(newcomer, { heardAtMs: Date.now() })
     onOpen?.(newcomer.socket)
+    void this.closeIfBanned(newcomer.socket)
     return undefined
   }
 

@@ -274,6 +274,13 @@ export class Sockets<State> {
     for (const socket of this.find('peer', toBase64url(peer))) this.close(socket, code, retryAfterMs)
   }
 
+  /** For a socket that was accepted without asking the admissions. */
+  protected async closeIfBanned(socket: WebSocket): Promise<void> {
+    const { peer } = this.#detailsOf(socket)
+    const refusal = peer && (await this.admissions.admit(peer))
+    if (peer !== undefined && refusal !== undefined) this.closePeer(peer, refusal)
+  }
+
   /** Forgets a socket without notifying the object, and closes it if there is a code. */
   remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): void {
     if (!this.#open.delete(socket)) return
@@ -423,7 +430,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return tracedFetch(this.ctx, this.env, this.className, request, () => {
       const newcomer = new Newcomer(request)
       const peer = newcomer.caller.peer && fromBase64url(newcomer.caller.peer)
-      // The Worker itself checks the clients of other libraries for bans, because only it can word their refusals.
+      // Clients of other libraries cannot read a refusal frame. They are accepted first, and then closed if they are banned.
       const ban = peer && newcomer.isWaypost ? this.sockets.admissions.admit(peer) : undefined
       return andThen(ban, (refusal) =>
         andThen(refusal ?? this.accept(newcomer), (answer) => {

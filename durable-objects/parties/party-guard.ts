@@ -55,6 +55,7 @@ class PartySockets extends CompatSockets<never> {
 
   adopt(connection: WebSocket): void {
     this.track(connection, { heardAtMs: Date.now() })
+    void this.closeIfBanned(connection)
     connection.send = (frame) => {
       if (this.maySend(connection, lengthOf(frame))) WebSocket.prototype.send.call(connection, frame)
     }

@@ -1,9 +1,16 @@
 // The blacklist in workerd: how an administrator or offences put a peer on it, where it applies,
 // and how its routes are protected.
 
+import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
-import { describe, expect, it, vi } from 'vitest'
-import { COPY_QUIET_MS, LISTING_UNTIL_MS_MAX } from '../../protocol/blacklist/limits.ts'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { blacklistClient } from '../../protocol/blacklist/blacklist-cache.ts'
+import {
+  COPY_FRESH_MS,
+  COPY_QUIET_MS,
+  LISTING_UNTIL_MS_MAX,
+  MESSAGES_PER_CHECK,
+} from '../../protocol/blacklist/limits.ts'
 import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
@@ -70,7 +77,8 @@ describe('a peer that an administrator lists', () => {
       await mallory.welcomed()
       const home = await MailSocket.owner(owner)
       await home.next('ready')
-      await lists(owner.id, network)
+      // The room is not notified, as if another object had reported the peer.
+      await blacklistClient(env as never, network).list(owner.id, { reason: 'flooding', untilMs: null })
       const now = Date.now.bind(Date)
       const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_QUIET_MS)
       home.send({ kind: 'ack', ids: [] })
@@ -82,6 +90,25 @@ describe('a peer that an administrator lists', () => {
       const again = await MailSocket.owner(owner)
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))
+
+  it('blacklist: a busy room removes a silent peer within half a minute, and the ban leaves other peers connected', async () => {
+    const [network, peer] = ['busy', newPeer()]
+    const owner = await newOwner(network)
+    const mallory = await RoomSocket.join('hall', peer, { network })
+    const alice = await RoomSocket.join('hall', owner.id, { network })
+    const home = await MailSocket.owner(owner)
+    await Promise.all([mallory.welcomed(), alice.welcomed(), home.next('ready')])
+    // The room is not notified, as if another object had reported the peer.
+    await blacklistClient(env as never, network).list(peer, { reason: 'flooding', untilMs: null })
+    const now = Date.now.bind(Date)
+    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
+    onTestFinished(() => clock.mockRestore())
+    for (let n = 0; n < MESSAGES_PER_CHECK; n++)
+      alice.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
+    expect(await mallory.closing()).toMatchObject(BLACKLISTED)
+    expect((await alice.next('left')).reason).toBe('revoked')
+    await (await MailSocket.owner(owner)).next('ready')
+  })
 
   it('blacklist: blocks writes to the DHT, but not reads', () =>
     administered(async () => {

@@ -4,8 +4,12 @@ import { routePath } from 'hono/route'
 import { BlacklistCache, blacklistClient, retryAfterMsOf } from '../../protocol/blacklist/blacklist-cache.ts'
 import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../protocol/blacklist/limits.ts'
 import { offenceOf } from '../../protocol/blacklist/offences.ts'
+import { roomObjectName } from '../../protocol/core/names.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { type HttpRefusal, isUpgrade } from '../core/refusal.ts'
+
+/** Stays well below the Free plan's 1,000 object calls for each request. */
+const ROOMS_NOTIFIED_MAX = 500
 
 /** Shared by all requests of this isolate. */
 const copies = new BlacklistCache()
@@ -59,4 +63,14 @@ export async function refreshList(c: EdgeContext, network: string): Promise<void
   } catch {
     copy.pauseFetches(Date.now())
   }
+}
+
+/** Makes the peer's rooms fetch the list now. A room that is unknown here, or does not answer, fetches it at a later message. */
+export async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
+  const known = await Promise.all(
+    c.get('features').map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(() => []) ?? []),
+  )
+  const notify = (room: string) =>
+    c.env.ROOMS.getByName(roomObjectName(network, room)).callFeature('blacklist', undefined)
+  await Promise.allSettled(known.flat().slice(0, ROOMS_NOTIFIED_MAX).map(notify))
 }

@@ -29,7 +29,7 @@ import {
   type TypeOf,
   text,
 } from '../core/schema.ts'
-import { admit, blacklistOf, offended, refreshList } from './admission.ts'
+import { admit, blacklistOf, notifyRooms, offended, refreshList } from './admission.ts'
 
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = oneOf(REASONS)
@@ -122,7 +122,7 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   const listing = await blacklistOf(c, network).list(peer, terms)
   if (listing === undefined)
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove a peer that was listed by hand')
-  await refreshList(c, network)
+  await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
   return c.json(listing, 201, NO_STORE)
 }
 

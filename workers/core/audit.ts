@@ -29,9 +29,7 @@ const auditLog = (c: EdgeContext) => bookkeeper<AuditService>(c.env, 'audit')
 
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const { access, query = {} } = c.get('route') ?? {}
-  const declared = Object.entries(c.req.query()).filter(
-    ([name]) => Object.hasOwn(query, name) && name !== 'ticket',
-  )
+  const declared = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(query, name))
   const details = detailsOf(c, { ...c.req.param(), ...Object.fromEntries(declared) })
   const entry = { action: `${c.req.method} ${routePath(c)}`, details, address: addressOf(c.req.raw) ?? null }
   if (c.req.method !== 'GET' && c.req.method !== 'HEAD')

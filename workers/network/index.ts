@@ -1,6 +1,8 @@
 // Health, topology and metrics of a network. They include data of mailboxes, shards and the blacklist, so this feature needs those.
 
+import { peerIdText } from '../../protocol/core/peer-id.ts'
 import { REPORT_SETTING } from '../../protocol/core/report-period.ts'
+import { metricsService } from '../../protocol/network/service.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { described, ms, text } from '../core/schema.ts'
 import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'
@@ -18,6 +20,10 @@ export const network: EdgeFeature = {
   settings: { REPORT_EVERY_MS: REPORT_SETTING, ALERT_URL },
   routes: { ...healthRoutes, ...topologyRoutes, ...eventRoutes, ...attemptRoutes, ...operationRoutes },
   answered: countExchange,
+  async roomsOf(c, network, peer) {
+    const { rooms } = await metricsService(c.env).peer(network, peerIdText(peer))
+    return rooms.map(({ name }) => name)
+  },
   metrics: (c, page, networks) => writeNetworks(c as EdgeContext, page, networks),
   bootstrap: {
     query: { tab: described('The connection id of the caller', text()) },
