@@ -18,15 +18,15 @@ import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import {
   envelopeCost,
   NEW_DEVICE_COST,
   NEW_MAILBOX_COST,
   ownerCost,
   publicationCost,
-} from '../../protocol/mail/mailbox/cost.ts'
+} from '../../protocol/mail/cost.ts'
+import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
+import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { mailboxGauges } from '../../protocol/mail/mailbox/counters.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'

@@ -7,6 +7,7 @@ import { KIB } from '../../protocol/core/units.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import {
   joinBundle,
@@ -15,7 +16,6 @@ import {
 } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
-import { PREKEY_DRAW_COST } from '../../protocol/mail/mailbox/cost.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { ACCESS_KEY_BYTES, type PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'

@@ -1,7 +1,7 @@
 // Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
 
 import { type Given, readSettings } from '../../protocol/core/settings/setting-types.ts'
-import { ownerCost } from '../../protocol/mail/mailbox/cost.ts'
+import { ownerCost } from '../../protocol/mail/cost.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/push/crypto/vapid.ts'
 import { ENDPOINT_LENGTH_MAX, isPushService, PUSH_SETTINGS } from '../../protocol/push/limits.ts'
 import type { Subscription } from '../../protocol/push/subscription.ts'

@@ -1,10 +1,10 @@
 // What a mailbox's writes cost in storage (protocol/core/budget/machine.ts). Each cost includes the rows that will delete the data, so
 // reading, acknowledging and deleting mail are always free.
 
-import type { Cost } from '../../core/budget/machine.ts'
-import { KIB } from '../../core/units.ts'
-import { MAIL_TTL_MAX_MS } from '../limits.ts'
-import { MAILBOX_ABANDONED_MS } from './limits.ts'
+import type { Cost } from '../core/budget/machine.ts'
+import { KIB } from '../core/units.ts'
+import { MAIL_TTL_MAX_MS } from './limits.ts'
+import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 
 const DAY_MS = 86_400_000
 
