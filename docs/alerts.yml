@@ -58,14 +58,8 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Four of five links of {{ $labels.network }} go by the relay: STUN or TURN may be out of reach"
-      - alert: WaypostRegistriesSilent
-        expr: max by (network) (waypost_network_registries_missing) > 0
-        for: 10m
-        labels: { severity: ticket }
-        annotations:
-          summary: "Registries of {{ $labels.network }} do not answer: figures and the blacklist are missing their part"
       - alert: WaypostMailWaits
-        expr: max by (network) (sum by (network) (waypost_network_letters)) > 100000
+        expr: max by (network) (sum by (network) (waypost_network_messages)) > 100000
         for: 1h
         labels: { severity: ticket }
         annotations:

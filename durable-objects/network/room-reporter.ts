@@ -17,8 +17,8 @@ import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
 /** Frames that the room relays from one member to others. */
 const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
-/** A busy room saves its counts at most this often. */
-const SAVE_EVERY_MS = 100
+/** A busy room saves its counts at most this often. The wait is short, because the room is billed for it. */
+const SAVE_EVERY_MS = 10
 /** A change in a room of this many members weighs double, so that large rooms send their long reports less often. */
 const MEMBERS_PER_WEIGHT = 50
 

@@ -40,7 +40,7 @@ export const ATTEMPT_HALF_LIFE_MS = 3_600_000
 export const ATTEMPT_VOTES_MAX = 128
 /** Pairs in the table of attempts. Above: the pair with the oldest last report is forgotten, and its peers try again. */
 export const ATTEMPT_PAIRS_MAX = 2_000
-/** Reports that wait in an isolate for its next call of the registry. Above: further ones are dropped. */
+/** Reports that wait in an isolate for its next report. Above: further ones are dropped. */
 export const ATTEMPTS_WAITING_MAX = 256
 /** Bytes of the body of a report. Real ones have 150. */
 export const ATTEMPT_REPORT_BYTES_MAX = 512

@@ -16,7 +16,7 @@ export const LOG_TEXT_MAX = 300
 /** Characters of a client's request id in a log line. The edge's own ids are shorter, and secrets are longer. */
 export const LOG_ID_MAX = 40
 
-/** Networks in one scrape of the metrics. Each takes sixteen calls of registries. */
+/** Networks in one scrape of the metrics. Each takes one call of the metrics service. */
 export const METRICS_NETWORKS_MAX = 8
 /** In seconds: from an answer out of memory to a timeout. */
 export const LATENCY_BUCKETS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10] as const
