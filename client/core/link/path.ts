@@ -14,6 +14,8 @@ export interface Path {
   readonly sentHello?: Hello | undefined
   /** Keeps the bytes, and may write over the `RECORD_FRONT_BYTES` before them in their buffer. */
   send(channel: ChannelName, bytes: Uint8Array): void
+  /** Announces a record that is being encrypted, so that the path can send it together with others. */
+  expect?(record: Promise<unknown>): void
   /** Called when the path does not lead to the peer, or has lost or reordered what it must keep in order. */
   giveUp(): void
 }

@@ -8,7 +8,7 @@ import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/crypto/reco
 import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/crypto/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/crypto/records/receiver.ts'
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
-import { RecordWriter } from '../../../protocol/core/crypto/records/record-writer.ts'
+import { type RecordSink, RecordWriter } from '../../../protocol/core/crypto/records/record-writer.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
@@ -228,9 +228,12 @@ export class SecureLink {
     const known = writers.get(name)
     if (known !== undefined) return known
     const bytesMax = name === 'gossip' ? GOSSIP_BODY_BYTES_MAX : RECORD_BODY_BYTES_MAX
-    const send = (record: Uint8Array) => path.send(name, record)
+    const sink: RecordSink = {
+      send: (record) => path.send(name, record),
+      expect: (next) => path.expect?.(next),
+    }
     const to = channelOf(path, attached.number, name)
-    const writer = new RecordWriter(attached.session.layer, to, bytesMax, send, this.#time.nowMs)
+    const writer = new RecordWriter(attached.session.layer, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
     return writer
   }

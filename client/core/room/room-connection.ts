@@ -19,7 +19,7 @@ import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
 import { bothEnds, type Path } from '../link/path.ts'
-import { MachineRunner, oncePerMicrotask } from '../machine-runner.ts'
+import { MachineRunner } from '../machine-runner.ts'
 
 export interface RoomListener {
   /** The members that have proved the password. Undefined in a room without one. */
@@ -52,6 +52,7 @@ export interface RoomConnectionOptions {
 /** The part of a room that a link uses. A circuit through a peer implements it too. */
 export interface Relay extends Pick<RoomConnection, 'name' | 'network' | 'sentHello' | 'pathTo' | 'give'> {
   readonly machine: { readonly roster: Pick<Roster, 'access'> }
+  expect?(record: Promise<unknown>): void
 }
 
 /** Frames of the same turn share a message with these. */
@@ -70,7 +71,9 @@ export class RoomConnection {
   #hello: Hello | undefined
   /** The members have got the hello. */
   #isGreeted = false
-  readonly #endTurn = oncePerMicrotask(() => this.#host.give({ kind: 'endOfTurn' }))
+  /** The records that links are encrypting for this room. */
+  readonly #sealing = new Set<Promise<unknown>>()
+  #isCollecting = false
 
   constructor(options: RoomConnectionOptions, listener: RoomListener) {
     const { edges, name: room, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
@@ -135,7 +138,26 @@ export class RoomConnection {
 
   give(input: RoomClientInput): void {
     this.#host.give(input)
-    if (COLLECTED.has(input.kind)) this.#endTurn()
+    if (COLLECTED.has(input.kind)) this.#collect()
+  }
+
+  expect(record: Promise<unknown>): void {
+    const forget = () => this.#sealing.delete(record)
+    this.#sealing.add(record)
+    record.then(forget, forget) // The link handles a failure.
+  }
+
+  /**
+   * Sends the queued frames once the records that are being encrypted now have joined them. The copies of a room-wide message are
+   * encrypted separately and finish in different tasks, and the edge is billed for each WebSocket message.
+   */
+  #collect(): void {
+    if (this.#isCollecting) return
+    this.#isCollecting = true
+    void Promise.allSettled(this.#sealing).then(() => {
+      this.#isCollecting = false
+      this.#host.give({ kind: 'endOfTurn' })
+    })
   }
 
   #perform(effect: RoomClientEffect): void {
@@ -219,6 +241,10 @@ export class RelayPath implements Path {
 
   send(_channel: ChannelName, payload: Uint8Array): void {
     this.#room.give({ kind: 'relay', to: this.#to, payload })
+  }
+
+  expect(record: Promise<unknown>): void {
+    this.#room.expect?.(record)
   }
 
   /** A room may lose and repeat what it relays. The link sends it again. */

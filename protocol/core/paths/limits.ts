@@ -27,6 +27,11 @@ export const MOVE_WINS = 3
 export const COMPARE_SOON_MS = 300
 export const COMPARE_OFTEN_MS = 2_000
 export const COMPARE_EVERY_MS = 30_000
+/**
+ * Unless a move is likely, a link on WebRTC compares again only after it has carried this many messages. A comparison costs two relayed messages, so probing a quiet
+ * link more often would cost more than relaying everything.
+ */
+export const COMPARE_AFTER_MESSAGES = 32
 /** A missing pong counts as this round trip. */
 export const COMPARE_TIMEOUT_MS = 2_000
 /**

@@ -1,11 +1,12 @@
 // Chooses between a working WebRTC path and the relay. A comparison pings both at the same moment, so a busy page delays both alike.
-// Pings on the relay cost money: a link sends none while it is idle, or while the relay could not win. See README.md beside this file.
+// Pings on the relay cost money: a link sends none while it is nearly idle, or while the relay could not win. See README.md beside this file.
 
 import { silentAfterMs } from '../link/silence.ts'
 import type { PathName } from '../path.ts'
 import {
   BULK_BYTES_PER_SECOND,
   CHEAPER_WITHIN_MS,
+  COMPARE_AFTER_MESSAGES,
   COMPARE_EVERY_MS,
   COMPARE_OFTEN_MS,
   COMPARE_SOON_MS,
@@ -49,7 +50,8 @@ export class PathChoice {
   /** The only path whose last pong was late. */
   #late: PathName | undefined
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
-  #usedAtMs = LONG_AGO
+  /** Frames of the application since the last comparison began. */
+  #messages = 0
   #second = { fromMs: LONG_AGO, bytes: 0 }
   #pausedUntilMs = LONG_AGO
   /** When something was sent on the chosen relay that has no answer yet. */
@@ -65,7 +67,7 @@ export class PathChoice {
 
   /** Counts data of the application, in either direction. */
   carried(bytes: number, nowMs: number): void {
-    this.#usedAtMs = nowMs
+    this.#messages++
     if (nowMs - this.#second.fromMs >= 1_000) this.#second = { fromMs: nowMs, bytes: 0 }
     this.#second.bytes += bytes
     if (this.#second.bytes > BULK_BYTES_PER_SECOND) this.#pause(nowMs + COMPARE_OFTEN_MS)
@@ -109,6 +111,7 @@ export class PathChoice {
     if (nowMs < this.#dueAtMs()) return undefined
     this.#comparison = { token: ++this.#token, roundTripMs: {} }
     this.#comparedAtMs = nowMs
+    this.#messages = 0
     this.sentOnRelay(nowMs)
     return this.#token
   }
@@ -174,9 +177,10 @@ export class PathChoice {
     const isOnRelay = this.path === 'relay'
     if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) return NEVER
     if (this.#wins > 0 || this.#comparisons < MOVE_WINS) return COMPARE_SOON_MS
-    if (this.#usedAtMs <= this.#comparedAtMs) return NEVER
+    if (this.#messages === 0) return NEVER
     const isMoveLikely = this.#otherWins({ webrtc: directMs, relay: this.#last?.relay ?? 0 })
-    return isOnRelay || isMoveLikely ? COMPARE_OFTEN_MS : COMPARE_EVERY_MS
+    if (isOnRelay || isMoveLikely) return COMPARE_OFTEN_MS
+    return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
   /** A chosen relay is given up as fast as a silent direct path. */

@@ -213,6 +213,18 @@ export class ReconnectingSocket {
     this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, nowMs + UNANSWERED_MS)
   }
 
+  /** True in the second half of a ping period. A ping that can share another message is then worth sending early. */
+  isPingNear(nowMs: number): boolean {
+    return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
+  }
+
+  /** The owner sent something that the edge answers at once, which counts as a ping. */
+  pinged(nowMs: number): void {
+    this.#pingAtMs = nowMs + this.#keepAliveMs
+    this.#earlyPingAtMs = NEVER
+    this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
+  }
+
   /** The edge accepted the socket, and wants a ping this often. */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
@@ -316,9 +328,7 @@ export class ReconnectingSocket {
   }
 
   #ping(nowMs: number): void {
-    this.#pingAtMs = nowMs + this.#keepAliveMs
-    this.#earlyPingAtMs = NEVER
-    this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
+    this.pinged(nowMs)
     if (this.#owner.replacePing?.(this.#socket)) return
     this.#owner.do({ kind: 'sendText', socket: this.#socket, text: KEEP_ALIVE_PING })
   }

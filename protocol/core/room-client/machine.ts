@@ -304,6 +304,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #flush(nowMs: number): void {
     const { socket } = this.#socket
     if (socket === undefined) return
+    const isSending = (this.outgoing.wakeAtMs() ?? Number.POSITIVE_INFINITY) <= nowMs
+    // A sweep that shares a message with other frames is free.
+    if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
+      this.#sendUrgently({ kind: 'sweep' })
+      this.#socket.pinged(nowMs)
+    }
     for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
       this.#emit({ kind: 'sendMessage', socket, message })
       if (nowMs - this.#heardAtMs > REPLY_MS) this.#socket.sent(nowMs)

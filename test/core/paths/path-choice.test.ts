@@ -137,6 +137,16 @@ describe('path choice', () => {
     expect(pings()).toBe(4)
   })
 
+  it('path choice: does not ping the relay for an occasional message', () => {
+    const world = linked(60, 100)
+    const pings = countRelayPings(world)
+    for (let message = 0; message < 10; message++) {
+      chat(world, 100)
+      world.after(2 * COMPARE_EVERY_MS)
+    }
+    expect(pings()).toBe(0)
+  })
+
   it('path choice: never pings the relay if the direct path is too fast to lose', () => {
     const world = linked(10, 2)
     const pings = countRelayPings(world)

@@ -68,6 +68,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   after(ms: number, line: 'alive' | 'dead' = 'alive'): this {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
+      for (const bytes of this.echoes.splice(0)) if (line === 'alive') this.sends(bytes)
       const { wakeAtMs } = this.machine
       if (wakeAtMs !== undefined && !Number.isFinite(wakeAtMs)) throw new Error(`a wake at ${wakeAtMs}`)
       if (wakeAtMs === undefined || wakeAtMs > untilMs) break
@@ -78,7 +79,6 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
       this.give({ kind: 'wake' })
       if (line === 'alive' && this.texts.length > pings)
         this.give({ kind: 'socketText', socket: this.socket, text: 'pong' })
-      for (const bytes of this.echoes.splice(0)) if (line === 'alive') this.sends(bytes)
     }
     this.nowMs = untilMs
     return this

@@ -9,6 +9,7 @@ import type {
 } from '../../../protocol/core/room-client/types.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
+import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame, RosterMember, WelcomeFrame } from '../../../protocol/core/wire/frames.ts'
 import { KeptSocketScene } from '../reconnecting-socket/fake-edge.ts'
 
@@ -94,7 +95,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
           throw new Error('sent before the welcome and the whole roster')
         }
         for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
-        if (this.frames.at(-1)?.kind === 'sweep') this.echoes.push(effect.message)
+        this.echoes.push(...framesOf(effect.message).filter(([type]) => type === FRAME.sweep))
         return
       case 'arrived':
       case 'departed': {

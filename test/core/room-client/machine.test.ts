@@ -168,11 +168,21 @@ describe('ping', () => {
   })
 
   it('ping: does not follow an immediate reply to the room, but follows any other message', () => {
-    const scene = joined(1).says(joins(member(2)))
+    const scene = joined(1)
+      .after(KEEP_ALIVE_MS / 2)
+      .says(joins(member(2)))
     broadcast(scene, 'reply')
-    expect(scene.give({ kind: 'endOfTurn' }).after(2_000).sent('sweep')).toHaveLength(0)
+    expect(scene.give({ kind: 'endOfTurn' }).after(2_000).sent('sweep')).toHaveLength(1)
     broadcast(scene, 'news')
-    expect(scene.give({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(1)
+    expect(scene.give({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(2)
+  })
+
+  it('ping: shares a message with other frames if it is due soon', () => {
+    const scene = joined(1).after(KEEP_ALIVE_MS / 4)
+    broadcast(scene, 'news')
+    scene.give({ kind: 'endOfTurn' })
+    expect(scene.frames.map(({ kind }) => kind)).toEqual(['sweep', 'broadcast'])
+    expect(scene.after(KEEP_ALIVE_MS - 1).sent('sweep')).toHaveLength(1)
   })
 
   it('ping: without an answer ends the socket', () => {

@@ -8,11 +8,18 @@ const NOTHING = new Uint8Array()
 /** Smaller bodies get memory of their own, because most links never send larger ones. */
 const SHARED_FROM_BYTES = 16 * 1024
 
+export interface RecordSink {
+  /** Gets the records in order, and none after `close()`. */
+  send(record: Uint8Array): void
+  /** Called when the encryption of a record begins. */
+  expect?(record: Promise<unknown>): void
+}
+
 export class RecordWriter {
   readonly #layer: RecordLayer
   readonly #channel: RecordChannel
   readonly #bytesMax: number
-  readonly #send: (record: Uint8Array) => void
+  readonly #sink: RecordSink
   readonly #nowMs: () => number
   #frames: Pieces[] = []
   /** Memory in which large bodies are assembled, one after the other. Kept while records follow each other. */
@@ -21,18 +28,17 @@ export class RecordWriter {
   #isClosed = false
   #needsEmptyRecord = false
 
-  /** Calls `send` with records in order, and never after `close()`. */
   constructor(
     layer: RecordLayer,
     channel: RecordChannel,
     bytesMax: number,
-    send: (record: Uint8Array) => void,
+    sink: RecordSink,
     nowMs: () => number,
   ) {
     this.#layer = layer
     this.#channel = channel
     this.#bytesMax = bytesMax
-    this.#send = send
+    this.#sink = sink
     this.#nowMs = nowMs
   }
 
@@ -63,8 +69,10 @@ export class RecordWriter {
     try {
       while (!this.#isClosed && (this.#frames.length > 0 || this.#needsEmptyRecord)) {
         this.#needsEmptyRecord = false
-        const record = await this.#layer.seal(this.#channel, 'data', this.#next(), this.#nowMs())
-        if (!this.#isClosed) this.#send(record)
+        const sealing = this.#layer.seal(this.#channel, 'data', this.#next(), this.#nowMs())
+        this.#sink.expect?.(sealing)
+        const record = await sealing
+        if (!this.#isClosed) this.#sink.send(record)
       }
     } catch {
       // The keys are gone. The link sends again on another path what was not acknowledged.
