@@ -49,7 +49,8 @@ export async function deploy(project: Project, folder: string | undefined, dryRu
   if (!known.includes('TOKEN_SECRET'))
     say(
       '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
-        `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}`,
+        `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}\n` +
+        'Then deploy again, which disconnects everyone who is still inside.',
     )
 }
 

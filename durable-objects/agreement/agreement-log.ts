@@ -54,7 +54,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #isOfNetwork = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
   readonly #settings = readSettings(AGREEMENT_SETTINGS, this.env)
   readonly #alarm = new Alarm(this.ctx, true)
-  protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, this.#alarm, {
+  protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     version: 1,
     unreadMax: AGREEMENT_UNREAD_MAX,
     // A hidden page may ping only once a minute.
@@ -97,6 +97,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | undefined {
+    this.sockets.closeExpired()
     if (typeof message === 'string') return void this.sockets.close(socket, 'malformed')
     if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')
     if (!this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)) return
@@ -119,7 +120,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   override async alarm(): Promise<void> {
     this.#alarm.rang()
-    this.sockets.checkLeases()
+    this.sockets.closeExpired()
     if (this.#unsentBans().length > 0) await this.#inTurn(() => this.#sendBans())
     if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#listMembers()
   }

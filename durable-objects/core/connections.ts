@@ -7,7 +7,6 @@ import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
-import type { Alarm } from './alarm.ts'
 import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'
 
 export interface Connection {
@@ -35,11 +34,10 @@ export class Connections implements Members {
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
-    alarm: Alarm,
     beforeClose: (connection: Connection, closure: Closure) => void,
   ) {
     this.#ctx = ctx
-    this.sockets = new LeasedSockets(ctx, env, alarm, {
+    this.sockets = new LeasedSockets(ctx, env, {
       version: RECORD_VERSION,
       restore: (attachment, socket) => {
         const [record, note] = attachment as [Uint8Array, string?]

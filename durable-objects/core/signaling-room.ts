@@ -1,5 +1,5 @@
 // The Durable Object of a signaling room. It gives the room machine (protocol/core/room/machine.ts)
-// its sockets. All state is in the sockets' attachments, except the leases of a closed edge.
+// its sockets. All state is in the sockets' attachments.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
@@ -12,13 +12,11 @@ import { type RoomEffect, type RoomInput, RoomMachine } from '../../protocol/cor
 import type { Member } from '../../protocol/core/room/member.ts'
 import { GRANT_HEADER, JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { memoized } from '../../protocol/core/settings/settings-cache.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { encode, tryDecode } from '../../protocol/core/wire/codec.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { CLOSE_RECONNECTING } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { Alarm } from './alarm.ts'
 import { type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { Refusal, RoomObserver } from './feature.ts'
@@ -46,14 +44,12 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
   readonly #renewal: PassRenewal
-  readonly #alarm: Alarm
   /** By feature. */
   readonly #observers = new Map<string, RoomObserver>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    this.#alarm = new Alarm(ctx, false)
-    this.#connections = new Connections(ctx, env, this.#alarm, (each, closure) => this.#leave(each, closure))
+    this.#connections = new Connections(ctx, env, (each, closure) => this.#leave(each, closure))
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
     const network = networkOfRoom(name)
@@ -77,8 +73,8 @@ export class SignalingRoom extends SocketObject<Settings> {
       noteOf: (member: Member) => connections.noteOf(member),
       saveNote: (member: Member, note: string) => connections.saveNote(member, note),
       leaseOf: (member: Member) => {
-        this.#catchUp()
-        return this.sockets.leases.get(toBase64url(member.session))
+        const socket = connections.connectionOf(member)?.socket
+        return socket && this.sockets.leaseOf(socket)
       },
     }
     for (const { name, observeRoom } of EdgeObject.features) {
@@ -93,7 +89,6 @@ export class SignalingRoom extends SocketObject<Settings> {
     const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
     if (join === undefined || grant?.length !== GRANT_BYTES) return BAD_REQUEST
     if (!this.sockets.admits(newcomer.caller)) return BUSY
-    if (lease !== undefined) this.#catchUp()
     for (const observer of this.#observers.values()) {
       const refusal = observer.admit?.(join, lease)
       if (refusal !== undefined) return refusal
@@ -117,23 +112,11 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   override renewLease(id: string, lease: Lease): void {
-    this.#catchUp()
-    const [socket] = this.sockets.leases.renew(id, lease) ? this.sockets.find('leaseId', id) : []
-    const connection = socket && this.sockets.of(socket)
+    const connection = this.sockets.renew(id, lease)
     if (connection === undefined) return
     this.#batcher.begin(Date.now())
     this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
     this.#batcher.end()
-  }
-
-  override alarm(): void {
-    this.#alarm.rang()
-    this.sockets.checkLeases()
-  }
-
-  /** A room that woke does not know its alarm. A new lease may replace one that is due, so the room checks the leases first. */
-  #catchUp(): void {
-    if (!this.sockets.leases.isLoaded) this.alarm()
   }
 
   /** Members learn a newcomer's access before its join. The newcomer learns theirs before the roster. */
@@ -146,6 +129,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+    this.sockets.closeExpired()
     const connection = this.sockets.of(socket)
     if (connection === undefined) return
     if (typeof message === 'string')

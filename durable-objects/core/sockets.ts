@@ -10,7 +10,7 @@
 // waking it is enough to check the first socket that is restored. If it is stale, all are closed before the object sees any of them.
 // To the object and its clients, that looks like a crash, which they already recover from.
 
-import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
+import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/crypto/admission/fingerprint.ts'
 import { networkOfRoom } from '../../protocol/core/names.ts'
@@ -18,16 +18,14 @@ import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rat
 import { FULL, type Rate, take } from '../../protocol/core/rate-limit/token-bucket.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { RENEW_LEASE, type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { Admissions } from './admissions.ts'
-import type { Alarm } from './alarm.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
-import { type LeaseSettings, Leases } from './leases.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
 
-export interface SocketSettings extends ProtectionSettings, LeaseSettings, TraceSettings {}
+export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
 export interface SocketOptions<State> {
   /** The format of the attachments. Raise it when the format changes, so that sockets from before the deployment are closed. */
@@ -198,13 +196,13 @@ export class Sockets<State> {
       socket,
       given.map(([name, value]) => `${name}:${value}`),
     )
-    socket.serializeAttachment(attachment)
+    this.attach(socket, attachment)
     this.track(socket, state)
   }
 
   /** Writes the attachment, unless the socket has been removed. */
   save(socket: WebSocket, attachment: unknown = this.#open.get(socket)): void {
-    if (this.#open.has(socket)) socket.serializeAttachment(attachment)
+    if (this.#open.has(socket)) this.attach(socket, attachment)
   }
 
   /** Takes tokens from the socket's bucket for this rate. Returns false if there are too few. */
@@ -325,6 +323,10 @@ export class Sockets<State> {
     return socket.deserializeAttachment()
   }
 
+  protected attach(socket: WebSocket, attachment: unknown): void {
+    socket.serializeAttachment(attachment)
+  }
+
   protected detach(socket: WebSocket): void {
     socket.serializeAttachment(null)
   }
@@ -380,42 +382,105 @@ export class Sockets<State> {
   }
 }
 
-/** The sockets of Waypost's own clients, which send Waypost's pings and renew their leases on a closed edge. */
-export class LeasedSockets<State> extends Sockets<State> {
-  readonly leases: Leases
+interface HeldLease extends Lease {
+  readonly untilMs: number
+}
 
-  constructor(ctx: DurableObjectState, env: SocketSettings, alarm: Alarm, options: SocketOptions<State>) {
+/**
+ * The sockets of Waypost's own clients, which send Waypost's pings and renew their leases on a closed edge.
+ *
+ * Leases cost no alarms and no rows. They are stored with the attachments, and a socket whose lease has ended is closed at the object's
+ * next event, before it can send or receive anything.
+ */
+export class LeasedSockets<State> extends Sockets<State> {
+  readonly #leases = new WeakMap<WebSocket, HeldLease>()
+  /** No lease ends before this time. Zero after waking, when it is not known. */
+  #nextEndMs = 0
+
+  constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
     super(ctx, env, options)
-    this.leases = new Leases(ctx, env, alarm)
     answerKeepAlives(ctx)
   }
 
   override add(newcomer: Newcomer, state: State, tags: Tags = {}, attachment: unknown = state): void {
-    const leaseId = newcomer.lease && (tags.leaseId ?? crypto.randomUUID())
-    super.add(newcomer, state, { ...tags, leaseId }, attachment)
-    if (leaseId !== undefined) this.leases.grant(leaseId, newcomer.lease)
+    const { lease, socket } = newcomer
+    if (lease !== undefined) this.#grant(socket, lease)
+    super.add(
+      newcomer,
+      state,
+      { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
+      attachment,
+    )
+    this.#announceRenewal(socket)
   }
 
   /** Returns undefined on an open edge. */
-  leaseOf(socket: WebSocket): Lease | undefined {
-    const { leaseId } = this.tagsOf(socket)
-    return leaseId === undefined ? undefined : this.leases.get(leaseId)
+  leaseOf(socket: WebSocket): HeldLease | undefined {
+    return this.#leases.get(socket)
   }
 
-  /** Call this at each alarm. */
-  checkLeases(): void {
-    this.leases.check((id) => {
-      const [socket] = this.find('leaseId', id)
-      return socket && { socket, close: () => this.close(socket, 'lease-ended') }
-    })
+  /** Ignores renewals by other peers, and early ones. Returns the socket's state if its user or its rights have changed. */
+  renew(id: string, lease: Lease): State | undefined {
+    this.closeExpired()
+    const [socket] = this.find('leaseId', id)
+    const before = socket && this.#leases.get(socket)
+    if (socket === undefined || before?.peer !== lease.peer) return undefined
+    const isDue = Date.now() >= before.untilMs - renewalMarginMs(before)
+    if (isDue) {
+      const attachment = this.attachmentOf(socket)
+      this.#grant(socket, lease)
+      this.attach(socket, attachment)
+    }
+    this.#announceRenewal(socket)
+    return isDue && (before.user !== lease.user || before.denied !== lease.denied)
+      ? this.of(socket)
+      : undefined
+  }
+
+  /** Call this first in every event that reads from a socket or writes to one. It costs nothing until a lease ends. */
+  closeExpired(): void {
+    const nowMs = Date.now()
+    if (nowMs < this.#nextEndMs) return
+    this.#nextEndMs = Infinity
+    // Either all sockets have leases or none has, so a large room on an open edge restores only one of them here.
+    const first = this.held().find((socket) => this.of(socket) !== undefined)
+    if (first === undefined || !this.#leases.has(first)) return
+    for (const socket of this.all.keys()) {
+      const untilMs = this.#leases.get(socket)?.untilMs ?? 0
+      if (untilMs <= nowMs) this.close(socket, 'lease-ended')
+      else this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+    }
+  }
+
+  protected override attach(socket: WebSocket, attachment: unknown): void {
+    super.attach(socket, [attachment, this.#leases.get(socket)])
+  }
+
+  protected override attachmentOf(socket: WebSocket): unknown {
+    const stored = super.attachmentOf(socket)
+    if (!Array.isArray(stored)) return stored
+    if (stored[1] !== undefined) this.#leases.set(socket, stored[1])
+    return stored[0]
+  }
+
+  #grant(socket: WebSocket, lease: Lease): void {
+    const untilMs = Date.now() + lease.lifetimeMs
+    this.#leases.set(socket, { ...lease, untilMs })
+    this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+  }
+
+  #announceRenewal(socket: WebSocket): void {
+    const lease = this.#leases.get(socket)
+    if (lease === undefined) return
+    const delayMs = Math.ceil(lease.untilMs - renewalMarginMs(lease) - Date.now())
+    sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }
 }
 
 /** The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has admitted the client. */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
-  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> & {
-    readonly leases?: Leases
-  }
+  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
+    Partial<Pick<LeasedSockets<unknown>, 'closeExpired' | 'renew'>>
   /** Names the object's spans. The name of the class itself does not survive minification. */
   protected abstract readonly className: string
 
@@ -428,6 +493,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   /** Stays synchronous if it can, so that sockets are accepted in the order in which they came. */
   override fetch(request: Request): Response | Promise<Response> {
     return tracedFetch(this.ctx, this.env, this.className, request, () => {
+      this.sockets.closeExpired?.()
       const newcomer = new Newcomer(request)
       const peer = newcomer.caller.peer && fromBase64url(newcomer.caller.peer)
       // Clients of other libraries cannot read a refusal frame. They are accepted first, and then closed if they are banned.
@@ -446,16 +512,17 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   }
 
   override webSocketClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void {
+    this.sockets.closeExpired?.()
     this.sockets.closed(socket, code, reason, wasClean)
   }
 
   override webSocketError(socket: WebSocket): void {
-    this.sockets.closed(socket, ABNORMAL_CLOSURE, '')
+    this.webSocketClose(socket, ABNORMAL_CLOSURE, '', false)
   }
 
   /** Called by the Worker, after it has checked a client's access again. */
   renewLease(id: string, lease: Lease): void {
-    this.sockets.leases?.renew(id, lease)
+    this.sockets.renew?.(id, lease)
   }
 }
 

@@ -40,7 +40,7 @@ const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
-  protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, this.#alarm, {
+  protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
@@ -94,7 +94,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   override async alarm(): Promise<void> {
     this.#alarm.rang()
-    this.sockets.checkLeases()
+    this.sockets.closeExpired()
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
@@ -142,6 +142,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
+    this.sockets.closeExpired()
     const client = this.sockets.of(socket)
     if (client === undefined) return
     if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')

@@ -105,7 +105,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#tables = new MailboxTables(ctx.storage)
     this.#owner = new SqliteOwnerStore(this.#tables)
     this.#alarm = new Alarm(ctx, this.#tables.exist)
-    this.sockets = new LeasedSockets(ctx, env, this.#alarm, {
+    this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: () => this.#ownerLeft(),
@@ -144,6 +144,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
+    this.sockets.closeExpired()
     const owner = this.sockets.of(socket)
     if (owner === undefined) return
     this.sockets.noteActive(socket)
@@ -167,7 +168,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   override async alarm(): Promise<void> {
     this.#alarm.rang()
-    this.sockets.checkLeases()
+    this.sockets.closeExpired()
     this.#receive({ kind: 'wake' })
     // A mailbox with envelopes has another alarm.
     if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
@@ -201,6 +202,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.#reportChanges()
       return refused(proven)
     }
+    this.sockets.closeExpired()
     this.#storeError = undefined
     const outcome = await new Promise<PutOutcome>((origin) => {
       this.#receive({ kind: 'puts', puts: [{ ...proven, origin, priority, ttlMs: ttlS * 1_000, envelope }] })
@@ -318,6 +320,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** The owner's window bounds the unread bytes. */
   #sendToOwner(frames: readonly Uint8Array[]): void {
+    this.sockets.closeExpired()
     for (const message of messagesOf(frames))
       for (const socket of this.sockets.all.keys()) sendTo(socket, message)
   }

@@ -88,7 +88,7 @@ export class TopicRelay extends SocketObject<Settings> {
     super(ctx, env)
     const { topic, node } = parseRelayObjectName(ctx.id.name ?? '')
     this.#alarm = new Alarm(ctx, ctx.getWebSockets().length > 0)
-    this.sockets = new LeasedSockets(ctx, env, this.#alarm, {
+    this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
       // The machine does not know a socket whose close event woke the object. Its attachment may carry the replay log.
@@ -143,6 +143,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
   /** Called by other objects of this topic. */
   async relay(call: RelayCall): Promise<Tally> {
+    this.sockets.closeExpired()
     this.#sweep()
     const earlier = new Set(this.#calls)
     this.#give({ kind: 'call', call })
@@ -153,6 +154,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   override async webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
+    this.sockets.closeExpired()
     // A hostile client can ignore our close frame, and go on sending.
     if (!this.#machine.subscribers.has(socket)) return
     if (typeof message === 'string') return this.sockets.close(socket, 'malformed')
@@ -168,8 +170,8 @@ export class TopicRelay extends SocketObject<Settings> {
 
   override alarm(): void {
     this.#alarm.rang()
+    this.sockets.closeExpired()
     this.#give({ kind: 'wake' })
-    this.sockets.checkLeases()
   }
 
   async #handle(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {

@@ -56,9 +56,12 @@ export interface Controls {
   replaceIsolates(): Promise<void>
   /**
    * Deploys with changed settings; `null` removes one. The Worker changes at once, and idle objects hibernate and keep their sockets.
-   * A busy object keeps the old settings until it is idle, and is reset after five minutes.
+   * A busy object is reset. With `deferred`, as after `wrangler secret put`, it keeps the old settings until it is idle, for up to five minutes.
    */
-  deploy(changes?: { readonly vars?: Readonly<Record<string, string | number | null>> }): Promise<void>
+  deploy(changes?: {
+    readonly vars?: Readonly<Record<string, string | number | null>>
+    readonly deferred?: boolean
+  }): Promise<void>
   /** Replaces the plan's daily limits. `setLimits({ rowsWritten: 0 })` makes every write fail, and `setLimits({})` removes all limits. */
   setLimits(limits: Partial<Usage>): Promise<void>
 }

@@ -88,7 +88,7 @@ it('keeps sockets through evictions and deploys, and resets an object that stays
   expect(await ask('a')).toBe('new 1')
 
   await get(edge, 'linger')
-  await edge.deploy({ vars: { WORD: 'newest' } })
+  await edge.deploy({ vars: { WORD: 'newest' }, deferred: true })
   expect(await ask('a')).toBe('new 2')
   await edge.advance(300_000)
   await expect.poll(() => socket.readyState).toBe(WebSocket.CLOSED)

@@ -28,7 +28,7 @@ import {
 
 /** Cloudflare hibernates an object after this much idle time. workerd does too, but it does not notice jumps of the clock. */
 const HIBERNATE_AFTER_MS = 10_000
-/** `max_delay` of the deferred code update strategy in wrangler.toml. */
+/** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
 /** A call that takes longer is waiting for something, or belongs to a request that was cancelled. */
 const SETTLE_MS = 2_000
@@ -139,12 +139,13 @@ export class Platform implements Controls, Housekeeping {
     this.#workerIsolates = []
   }
 
-  async deploy({ vars = {} }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
+  async deploy({ vars = {}, deferred }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
     await settle()
     for (const [name, value] of Object.entries(vars))
       if (value === null) this.#vars.delete(name)
       else this.#vars.set(name, value)
     this.#replacedAtMs.push(Date.now())
+    if (!deferred) this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
     this.#workerIsolates = []
     this.#objectIsolate = undefined
     await this.#catchUp()

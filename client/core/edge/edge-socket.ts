@@ -14,6 +14,7 @@ import {
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { loadPersistently } from '../lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -51,6 +52,7 @@ export class EdgeSocket {
   /** Why the edge closed the last socket, if it said so. */
   #closeError: unknown
   #asking = new AbortController()
+  #renewing = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
   /** True until the newest socket has a message or a close code, and after the machine has given it up. */
   #isSilent = false
@@ -106,18 +108,35 @@ export class EdgeSocket {
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
     }
+    const opened = this.#socket
     this.#socket.binaryType = 'arraybuffer'
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
       this.#isSilent = false
       if (typeof data !== 'string')
         return give({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
       give({ kind: 'socketText', socket, text: data })
-      if (data.startsWith(RENEW_LEASE))
-        import('./edge-fetch.ts')
-          .then((code) => code.renewLease(this.edge, this.#options, data))
-          .catch(() => {}) // The edge asks again and then closes the socket. The next attempt reports the cause.
+      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) void this.#keepLease(data, closed)
     }
     this.#socket.onclose = closed
+  }
+
+  async #keepLease(
+    message: string,
+    closed: (event: { code: number; reason: string }) => void,
+  ): Promise<void> {
+    this.#renewing.abort()
+    this.#renewing = new AbortController()
+    const { signal } = this.#renewing
+    // We leave at once. The attempt to reconnect then reports the cause.
+    const refused = () => {
+      this.#close(NORMAL)
+      closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
+    }
+    const code = await loadPersistently(
+      () => import('./lease-renewal.ts'),
+      () => signal.aborted,
+    )
+    code?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
   }
 
   perform(effect: EdgeSocketEffect): void {
@@ -139,6 +158,7 @@ export class EdgeSocket {
   changed(isAccepted: boolean): void {
     const lost = this.#isAccepted ? 'lost' : 'refused'
     this.#setAccepted(isAccepted)
+    if (!isAccepted) this.#renewing.abort()
     if (isAccepted) this.#closeError = this.edge.problem = undefined
     if (isAccepted && !this.#wasAccepted && this.#work === undefined) this.#options.edges.forgetRefusal()
     this.#wasAccepted ||= isAccepted
@@ -155,6 +175,7 @@ export class EdgeSocket {
   stop(): void {
     this.#setAccepted(false)
     this.#asking.abort()
+    this.#renewing.abort()
   }
 
   #setAccepted(isAccepted: boolean): void {

@@ -1,11 +1,12 @@
 // A lease lets a socket of a closed edge stay open for a short time. The Worker grants it after it has checked the user's access.
 
 import { integer } from '../settings/setting-types.ts'
+import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { DENIED } from '../wire/frame-registry.ts'
 import { type Access, isReadOnly, type Right, userJson } from './access.ts'
 
 export const ACCESS_LEASE_MS = integer(
-  'on a closed edge, sockets close within this time after their access ends, in ms. Access is checked twice in this time',
+  'on a closed edge, sockets stop working within this time after their token expires or the `authorize` hook refuses them, in ms',
   { otherwise: 60_000, least: 1_000, most: 3_600_000 },
 )
 
@@ -18,13 +19,27 @@ export interface Lease {
   /** The fields of the `access` frame. */
   readonly denied: number
   readonly user: string
+  readonly lifetimeMs: number
 }
 
-export function leaseOf(peer: string, access: Access, room?: string): Lease {
+/** A token is checked again after this time at the latest, because its key may have been withdrawn from `TOKEN_JWKS_URL`. */
+const TOKEN_LEASE_MAX_MS = 600_000
+
+/** A token says the same until it expires, so its lease can last that long. `validForMs` is 0 if a hook decides, whose answer can change. */
+export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
+  return Math.max(accessLeaseMs, Math.min(validForMs, TOKEN_LEASE_MAX_MS))
+}
+
+/** Clients renew a grace period before the end, so that a short outage does not cost them their lease. */
+export function renewalMarginMs({ lifetimeMs }: Lease): number {
+  return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
+}
+
+export function leaseOf(peer: string, access: Access, lifetimeMs: number, room?: string): Lease {
   let denied: number = room !== undefined && isReadOnly(access, room) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED))
     if (access.rights?.includes(right as Right) === false) denied |= bit
-  return { peer, denied, user: userJson(access) }
+  return { peer, denied, user: userJson(access), lifetimeMs }
 }
 
 export function leaseHeader(lease: Lease | undefined): Record<string, string> {

@@ -8,7 +8,7 @@ import {
   type Right,
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
-import { type Lease, leaseOf } from '../../../protocol/core/access/lease.ts'
+import { type Lease, leaseLifetimeMs, leaseOf } from '../../../protocol/core/access/lease.ts'
 import { isReservedName, MEMBERS_PREFIX } from '../../../protocol/core/names.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/origin.ts'
 import { peerIdText } from '../../../protocol/core/peer-id.ts'
@@ -51,8 +51,10 @@ export async function leaseFor(
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
   c.set('userId', access.userId)
+  const validForMs = c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
+  const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
   // Strangers meet in hidden rooms. They learn the user's rights, so that they can enforce them, but not who the user is.
-  return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, need.room)
+  return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, lifetimeMs, need.room)
 }
 
 /** For a closed edge. Resolves to the user's access if it covers the need, or to the reason for a refusal. */
