@@ -136,7 +136,7 @@ it('runs the real edge: clients in a room still hear each other after a deploy',
   const heard: unknown[] = []
   bob.channel('chat').on('message', (text) => heard.push(text))
   await expect.poll(() => ada.peers.length).toBe(1)
-  await edge.deploy()
+  await edge.deploy({ deferred: true })
   await ada.channel('chat').send('hello')
   await expect.poll(() => heard).toEqual(['hello'])
   expect((await edge.meters()).by.calls['SignalingRoom.fetch']).toBe(2)
