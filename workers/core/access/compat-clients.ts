@@ -2,7 +2,6 @@
 // The blacklist knows them by their user, or else by their address (decision 24).
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/crypto/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { utf8 } from '../../../protocol/core/wire/bytes.ts'
@@ -15,12 +14,6 @@ import { accessMode, allowedAccess } from './authorization.ts'
 
 /** A revoked user keeps its socket for at most this time. */
 const SOCKET_LIFETIME_MS = 3_600_000
-
-export interface AdmittedClient {
-  readonly client: SocketCaller
-  /** Undefined on an open edge. */
-  readonly access: Access | undefined
-}
 
 /** Returns the refusal, or sets `compat`. These clients have no read-only mode, so on a closed edge the user must be allowed to send in `room`. */
 export async function admitCompatClient(c: EdgeContext, room: string): Promise<HttpRefusal | undefined> {
