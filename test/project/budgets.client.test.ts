@@ -22,6 +22,8 @@ afterAll(() => rmSync(directory, { recursive: true }))
 const DAY_MS = 86_400_000
 const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
 const FAST = { latencyMs: 0 }
+/** CI checks these estimates. `npm run test:long -- project` checks all of them. */
+const SHORT_FORM = new Set(['single provider records', 'small envelopes', 'shared documents'])
 
 async function healthOf(edge: TestEdge, headers = {}) {
   return (await (await fetch(`${edge.url}/health`, { headers })).json()) as {
@@ -46,7 +48,12 @@ describe('each way to store something', () => {
   })
   afterAll(() => edge.close())
 
-  it.each(Object.entries(ATTACKS))('pays for at least what it writes: %s', async (_, attack) => {
+  for (const [name, attack] of Object.entries(ATTACKS))
+    it(`pays for at least what it writes: ${name}`, { tags: SHORT_FORM.has(name) ? [] : ['slow'] }, () =>
+      expectPaid(attack),
+    )
+
+  async function expectPaid(attack: Attack): Promise<void> {
     const used = async () => ({
       ...(await healthOf(edge, { Authorization: `Bearer ${ADMIN_TOKEN}` })).budget,
       ...(await edge.meters()),
@@ -62,7 +69,7 @@ describe('each way to store something', () => {
       after[meter] - before[meter]
     expect(growth('rowsWritten')).toBeLessThanOrEqual(growth('rowsToday'))
     expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
-  })
+  }
 })
 
 it('one address writes at most 10,000 rows and 100 MB in a day, including their deletion', {

@@ -1,0 +1,28 @@
+// What opening a document costs, in the production-like mode. There, each request may meet a new isolate.
+
+import { expect, it } from 'vitest'
+import { openDocument } from '../../client/documents/index.ts'
+import { openClient } from '../support/clients.ts'
+import { startCloudEdge } from '../support/cloud-edge.ts'
+import { body, saved, shows } from './helpers.ts'
+
+it('opening a stored document waits for one object call, with a fresh isolate and an evicted object', async () => {
+  await using edge = await startCloudEdge({
+    vars: { FEATURES: '*' },
+    cloud: { requestsPerIsolate: 1, latencyMs: 20 },
+  })
+  const document = await openDocument(await openClient(edge.url), 'notes')
+  body(document).insert(0, 'stored')
+  const link = await document.members.invite('read')
+  await saved(document)
+  await document.close()
+  const reader = await openClient(edge.url)
+  await edge.evict()
+  await edge.resetMeters()
+
+  await shows(await openDocument(reader, link), 'stored')
+  const chains = (await edge.requests()).map(({ chain }) => chain)
+  expect(chains.filter((chain) => chain.some((call) => call.startsWith('DocumentLog')))).toEqual([
+    ['DocumentLog.fetch'],
+  ])
+})

@@ -1,0 +1,16 @@
+// The full form of the budget tests, including those that `npm test` leaves out as slow.
+
+import { spawnSync } from 'node:child_process'
+import { root } from '../../scripts/paths.ts'
+import type { LongRuns } from '../support/long-run.ts'
+
+export const runs: LongRuns = {
+  budgets: {
+    run() {
+      const args = ['node_modules/vitest/vitest.mjs', 'run', 'test/project/budgets.client.test.ts']
+      const { status, error } = spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' })
+      if (error) throw error
+      return { faults: status === 0 ? [] : ['A budget test failed.'], counts: {} }
+    },
+  },
+}
