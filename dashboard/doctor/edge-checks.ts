@@ -1,11 +1,19 @@
 // The doctor's checks of the edge: its answer, its clock, a WebSocket with a message, and a pass.
 
 import type { Edge } from '../../client/core/edge/edge.ts'
+import type { Identity } from '../../client/core/identity/identity.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/bootstrap.ts'
 import { readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
 import { STAMP_PUZZLES } from '../../protocol/core/crypto/admission/limits.ts'
+import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
 import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  KEEP_ALIVE_PING,
+  KEEP_ALIVE_PONG,
+  SUBPROTOCOL,
+  WIRE_VERSION,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { isRecord, textOr } from '../edge/json.ts'
 import { type Answer, requestJson } from '../edge/request.ts'
 import { duration, milliseconds } from '../format.ts'
@@ -73,14 +81,20 @@ export function clockFinding(aheadMs: number | undefined): Finding {
 
 interface SocketTimes {
   readonly openMs: number
-  readonly roundTripMs: number
+  /** Undefined if the edge refused the socket. */
+  readonly roundTripMs?: number
 }
 
-/** Opens a socket to a mailbox that does not exist. Every client may do that, and it stores nothing. */
-export async function socketFinding(network: string, id: string): Promise<Finding> {
-  const carried = await pingThrough(network, id)
+/** Opens a socket to a room of our own. A closed edge refuses it, but a refusal on the socket also shows that WebSockets work. */
+export async function socketFinding(network: string, identity: Identity, pass = ''): Promise<Finding> {
+  const path = `v1/rooms/doctor-${identity.id}?network=${encodeURIComponent(network)}`
+  const empty = new Uint8Array()
+  const { bytes: peer, sessionSecret: session } = identity
+  const join = { kind: 'join', version: WIRE_VERSION, peer, session, hello: empty, metadata: empty } as const
+  const subprotocols = pass === '' ? [SUBPROTOCOL] : joinSubprotocols(join, pass)
+  const carried = await pingThrough(path, subprotocols)
   const title = 'WebSocket'
-  if (carried === undefined && (await hasTunnel(network, id)))
+  if (carried === undefined && (await hasTunnel(path, subprotocols)))
     return {
       id: 'socket',
       title,
@@ -96,16 +110,15 @@ export async function socketFinding(network: string, id: string): Promise<Findin
       what: 'Does not open, or transfers no data. Sockets over HTTP fail too, so rooms and mail do not work.',
       advice: 'A proxy or firewall may block WebSockets. Try without VPN, or in another network.',
     }
-  const what = `Opens in ${milliseconds(carried.openMs)} ms; a round trip takes ${milliseconds(carried.roundTripMs)} ms.`
+  const { openMs, roundTripMs } = carried
+  const roundTrip = roundTripMs === undefined ? '' : `; a round trip takes ${milliseconds(roundTripMs)} ms`
+  const what = `Opens in ${milliseconds(openMs)} ms${roundTrip}.`
   return { id: 'socket', title, state: 'ok', what }
 }
 
-const mailboxPath = (network: string, id: string) =>
-  `v1/mailboxes/${id}?network=${encodeURIComponent(network)}`
-
 /** Resolves to true if the first event arrives while the tunnel is open. Some proxies wait for the end of an answer. */
-async function hasTunnel(network: string, id: string): Promise<boolean> {
-  const body = JSON.stringify({ path: mailboxPath(network, id), subprotocols: [SUBPROTOCOL] })
+async function hasTunnel(path: string, subprotocols: string[]): Promise<boolean> {
+  const body = JSON.stringify({ path, subprotocols })
   try {
     const response = await fetch('v1/tunnels', {
       method: 'POST',
@@ -115,19 +128,19 @@ async function hasTunnel(network: string, id: string): Promise<boolean> {
     const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
     const first = await reader?.read()
     await reader?.cancel()
-    return first?.value?.startsWith('data: {"key"') === true
+    return first?.value?.startsWith('data: ') === true
   } catch {
     return false
   }
 }
 
-function pingThrough(network: string, id: string): Promise<SocketTimes | undefined> {
-  const url = new URL(mailboxPath(network, id), location.href)
+function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes | undefined> {
+  const url = new URL(path, location.href)
   url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
   return new Promise((resolve) => {
     let socket: WebSocket
     try {
-      socket = new WebSocket(url, [SUBPROTOCOL])
+      socket = new WebSocket(url, subprotocols)
     } catch {
       return resolve(undefined)
     }
@@ -155,8 +168,7 @@ function pingThrough(network: string, id: string): Promise<SocketTimes | undefin
       if (++pongs < 2) ping()
       else end({ openMs, roundTripMs: performance.now() - pingedAtMs })
     }
-    socket.onerror = () => end()
-    socket.onclose = () => end()
+    socket.onclose = ({ code }) => end(code >= CLOSE_CODE_BASE ? { openMs } : undefined)
   })
 }
 

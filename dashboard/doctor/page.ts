@@ -86,8 +86,8 @@ async function* look(about: { version: string }): AsyncGenerator<Finding> {
     traceparent: undefined,
   })
   try {
-    yield await socketFinding(NETWORK, keys.identity.id)
     const { finding, pass } = await passFinding(keys.edges.current, answer?.challenge ?? '')
+    yield await socketFinding(NETWORK, keys.identity, pass)
     yield finding
     const webrtc = webrtcFinding()
     yield webrtc

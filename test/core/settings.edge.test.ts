@@ -24,6 +24,7 @@ const WRONG: Readonly<Record<string, string>> = {
   ORIGINS: 'app.example',
   COUNTRIES: 'DE,!FR',
   ASNS: 'AS1',
+  NETWORKS: 'team/a',
   NETWORK_VIEW: 'everybody',
   RATE_LOCAL: 'yes',
   ICE_SERVERS: '{}',

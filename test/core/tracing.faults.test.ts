@@ -115,7 +115,8 @@ describe('traced request', () => {
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
     const classes = Object.keys(objects).sort()
-    const spans = await spansOfTrace(traceId, 3 + 2 * classes.length)
+    // Besides the probes, the Bookkeeper is called for the budget and for the audit.
+    const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
     for (const span of spans) expectSound(span)
     const [own, ...rest] = spans
     const [calls, work] = [3, 2].map((kind) => rest.filter((span) => span.kind === kind)) as [Span[], Span[]]
@@ -126,11 +127,15 @@ describe('traced request', () => {
       status: { code: 0 },
     })
     expect(calls.map(({ name }) => name).sort()).toEqual(
-      [...classes.map((name) => `${name}.probe`), 'Bookkeeper.run'].sort(),
+      [...classes.map((name) => `${name}.probe`), 'Bookkeeper.run', 'Bookkeeper.run'].sort(),
     )
     for (const { parentSpanId } of calls) expect(parentSpanId).toBe(own?.spanId)
     expect(work.map(({ name }) => name).sort()).toEqual(
-      [...classes.map((name) => `${name} answers probe`), 'Bookkeeper answers run'].sort(),
+      [
+        ...classes.map((name) => `${name} answers probe`),
+        'Bookkeeper answers run',
+        'Bookkeeper answers run',
+      ].sort(),
     )
     expect(new Set(work.map(({ parentSpanId }) => parentSpanId))).toEqual(
       new Set(calls.map(({ spanId }) => spanId)),

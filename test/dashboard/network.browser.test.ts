@@ -222,8 +222,8 @@ describe('administration', () => {
     await removal.click()
     await tab.says('#blacklist-said', 'The blacklist of this network is empty.')
     await tab.says('#audit-rows', 'DELETE /network/blacklist/:id')
-    // The edge knows the peer as soon as its room has reported.
-    await expect.poll(() => edgeSaysOf(outlaw.id)).toBeNull()
+    // The ban has removed the peer from its room, so without its listing the edge no longer knows it.
+    await expect.poll(() => edgeSaysOf(outlaw.id)).toBeUndefined()
   })
 
   it('network page: an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {

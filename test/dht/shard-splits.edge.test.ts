@@ -96,7 +96,11 @@ describe('shards that split under load', () => {
     expect(fresh.mostMoves).toBeLessThanOrEqual(2)
 
     // After an eviction, a shard reads its state from disk.
-    for (const prefix of fresh.asked) await evictDurableObject(shardObject(network, prefix))
+    for (const prefix of fresh.asked) {
+      // A shard that has been idle for ten seconds is evicted already, and cannot be evicted again.
+      await runInDurableObject(shardObject(network, prefix), () => {})
+      await evictDurableObject(shardObject(network, prefix))
+    }
     const another = new EdgeCaller(network)
     for (const key of KEYS) expect(sequenceIn(await another.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
     expect(another.leaves.below('0110')).toEqual(leaves)

@@ -21,7 +21,7 @@ import { documentFrame } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, withAccess } from '../support/tokens.ts'
+import { CLOSED, withAccess, withAccessFor } from '../support/tokens.ts'
 import { accessOf, body, rawSocket, saved, shows, synced, text } from './helpers.ts'
 
 const DOCUMENT_BYTES_MAX = 900_000
@@ -269,7 +269,8 @@ it('closed edge: applies the rights of tokens, and closes sockets that do not re
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   const link = await ada.members.invite('write')
-  const { received } = await raw(waypost, ada.link)
+  const token = await withAccessFor(5_000).token()
+  const { received } = await rawSocket(edge.url, await accessOf(waypost, ada.link), { token })
   expect(await codeOf(openDocument(await client(undefined, withAccess({ rights: ['mail'] })), link))).toBe(
     'not-allowed',
   )
@@ -278,8 +279,13 @@ it('closed edge: applies the rights of tokens, and closes sockets that do not re
   await expect.poll(() => eve.problem).toBe('read-only')
   eve.awareness.setLocalStateField('user', 'Eve')
   await expect.poll(() => users(ada)).toEqual(['Eve'])
+  // The object closes the socket at its first event after the lease has ended.
+  const framesAfterEvent = () => {
+    ada.awareness.setLocalStateField('at', Date.now())
+    return received.map((bytes) => tryDecode(bytes))
+  }
   await expect
-    .poll(() => received.map((bytes) => tryDecode(bytes)))
+    .poll(framesAfterEvent, { interval: 250 })
     .toContainEqual(expect.objectContaining({ code: 'lease-ended' }))
   expect([text(ada), ada.synced]).toEqual(['', true])
 })

@@ -1,6 +1,6 @@
 // Circuit breakers of mailbox objects that fail or hang, and load shedding while the edge is busy.
 
-import { runInDurableObject } from 'cloudflare:test'
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
 import { CALL_TIMEOUT_MS, OBJECT_CALLS_MIN } from '../../protocol/core/circuit-breaker/limits.ts'
@@ -17,10 +17,12 @@ const reads = (owner: Awaited<ReturnType<typeof newOwner>>) => asOwner(owner, '/
 async function mailbox(broken = false) {
   const owner = await newOwner()
   await allows(owner)
-  if (broken)
-    await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
-      storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
-    )
+  if (!broken) return owner
+  await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
+    storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
+  )
+  // A running mailbox knows that it is empty without reading the table.
+  await evictDurableObject(mailboxObject(owner.id))
   return owner
 }
 

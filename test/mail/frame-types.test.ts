@@ -26,6 +26,7 @@ const REFUSALS_EVER = {
   8: 'blocked',
   9: 'no-such-mailbox',
   10: 'internal',
+  11: 'quota',
 }
 
 describeNumbers([

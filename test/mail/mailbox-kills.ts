@@ -100,30 +100,27 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
 
 interface Figures {
   readonly mailboxes: number
-  readonly behind: number
   readonly total: Readonly<Record<'depth' | 'accepted' | 'acknowledged' | 'expired', number>>
 }
 
-/** Returns the statistics as soon as all mailboxes have reported. */
+/** Returns the statistics once they have stopped changing, when all mailboxes have reported. */
 async function figuresOf(url: string): Promise<Figures> {
   const untilMs = performance.now() + FIGURES_MS_MAX
-  for (;;) {
-    const answer = await fetch(`${url}/network/queue/stats`)
-    const figures = (await answer.json()) as Figures
-    if (figures.behind === 0 || performance.now() > untilMs) return figures
-    await sleep(1_000)
+  for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
+    const figures = (await (await fetch(`${url}/network/queue/stats`)).json()) as Figures
+    if (JSON.stringify(figures.total) === before || performance.now() > untilMs) return figures
+    before = JSON.stringify(figures.total)
   }
 }
 
 /** Compares the statistics with the ledger. An envelope that is stored again after its deletion counts twice. */
 function faultsOf(
-  { mailboxes, behind, total }: Figures,
+  { mailboxes, total }: Figures,
   { envelopes, counts }: Ledger,
   left: number,
 ): readonly string[] {
   const wrong = [
     mailboxes !== OWNERS && `${mailboxes} mailboxes are counted`,
-    behind !== 0 && `${behind} mailboxes did not say what they counted`,
     total.depth !== left && `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
     total.accepted !== total.acknowledged + total.expired + left && 'not all that came went, or waits',
     total.accepted < envelopes.size && `${total.accepted} envelopes are counted of ${envelopes.size}`,

@@ -63,10 +63,10 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
     /cold start: needs a real deploy\n {2}goal .*\n {2}figure .*\n {2}advice [\s\S]*health of .*: ok[\s\S]*cache hits: needs a real deploy[\s\S]*errors, last day: ok[\s\S]*alerts: ok/,
   ],
   ['alerts/test', /^$/],
-  ['figures', /"stepMs":86400000/],
-  ['backup "', /^Saved \d+ rows of \d+ objects/],
+  ['network/metrics', /"stepMs":86400000/],
+  ['backup "', /^Saved \d+ rows of \d+ objects?/],
   ['restore', /^Restored 0 objects.*\nSkipped/],
-  ['--replace', /^Restored [1-9]\d* objects in [\d.]+ s\.\n$/],
+  ['--replace', /^Restored [1-9]\d* objects? in [\d.]+ s\.\n$/],
   ['drill', /The drill passed/],
   ['topology', /"restricted":false|"peers":\[/],
   ['events', /event: /],
@@ -90,7 +90,7 @@ it('docs/operations.md: each command does what the page says', {
 it('docs/operations.md: its secrets are valid, and a local edge says that it cannot go back in time', async () => {
   const commands = commandsOf(true)
   const makers = commands.filter((command) => command.startsWith('openssl rand -base64'))
-  expect(makers).toHaveLength(3)
+  expect(makers).toHaveLength(2)
   for (const command of makers)
     expect(parseSecret((await run(command.replace(/\| npx .*/, ''))).trim())).toBeDefined()
   await run('curl -s "$EDGE/network/metrics" -H "Authorization: Bearer $ADMIN_TOKEN"')

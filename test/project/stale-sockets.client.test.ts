@@ -183,7 +183,7 @@ it.each([
     ])
     await expect.poll(() => bob.heard.toSorted()).toEqual(['chat', 'mail', 'news'])
     await expect
-      .poll(() => [ada.heard, text(bob.document), bob.agreement.get('colour')])
+      .poll(() => [ada.heard, text(bob.document), bob.agreement.get('colour')?.value])
       .toEqual([['mail'], 'edit', 'red'])
     await expectOldSocketsClosed()
   },
@@ -215,7 +215,7 @@ it('after the edge is closed, a stranger who was inside sends and receives nothi
   expect([ada.heard.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
 })
 
-it('a ban closes the open sockets of a topic, a document and an agreement', { tags: ['slow'] }, async () => {
+it('a ban ends a topic, an agreement and a document that are open', { tags: ['slow'] }, async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   const eve = await openEverything(edge, 'eve', {})
@@ -228,7 +228,10 @@ it('a ban closes the open sockets of a topic, a document and an agreement', { ta
   await edge.advance(COPY_FRESH_MS + 1_000)
   // A newcomer makes an object refresh the list, and the next message makes it apply the list.
   await (await openEverything(edge, 'ada', {})).topic.send('hello')
-  await expect.poll(() => open.map(({ closeReason }) => closeReason)).toEqual(Array(3).fill('blacklisted'))
+  // The ban reaches the room at once, so the client itself closes the room's agreement.
+  await expect
+    .poll(() => open.map(({ closeReason }) => closeReason))
+    .toEqual(['blacklisted', '', 'blacklisted'])
 })
 
 it('idle sockets, and offers to absent PeerJS peers, keep no object awake', { tags: ['slow'] }, async () => {

@@ -5,7 +5,9 @@ import { nowMs, setAlarm } from '../machine-runner.ts'
 import type { Edge } from './edge.ts'
 import { fetchFromEdge, isNotAllowed } from './edge-fetch.ts'
 
-const RETRY_MS = 5_000
+/** A failed renewal is retried after the first delay, which doubles up to the second. Leases can be as short as a second. */
+const RETRY_MS = 250
+const RETRY_MAX_MS = 5_000
 
 interface LeasedSocket {
   readonly edge: Edge
@@ -23,6 +25,7 @@ export function scheduleRenewal(message: string, { edge, path, room, signal, ref
   const url = edge.address(path)
   url.pathname += '/lease'
   url.searchParams.set('lease', id)
+  let failures = 0
   const renew = async () => {
     const isRefused = await fetchFromEdge(edge, url.href, { method: 'POST', room, signal }).then(
       isNotAllowed,
@@ -31,7 +34,7 @@ export function scheduleRenewal(message: string, { edge, path, room, signal, ref
     )
     if (signal.aborted) return
     if (isRefused) refused()
-    else alarm = setAlarm(nowMs() + RETRY_MS, renew)
+    else alarm = setAlarm(nowMs() + Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** failures++), renew)
   }
   let alarm = setAlarm(nowMs() + (Number(delayMs) || 0), renew)
   signal.addEventListener('abort', () => alarm.cancel())

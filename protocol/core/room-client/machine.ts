@@ -15,7 +15,7 @@ import { RECONNECT_GRACE_MS } from '../timeouts.ts'
 import { framesOf } from '../wire/batch.ts'
 import { equalBytes, WireError } from '../wire/bytes.ts'
 import { encode, relayInPlace, tryDecode } from '../wire/codec.ts'
-import { WIRE_VERSION } from '../wire/frame-registry.ts'
+import { CLOSE_CODE_BASE, REFUSAL, WIRE_VERSION } from '../wire/frame-registry.ts'
 import type { Frame, JoinFrame, LeftFrame, RosterMember, WelcomeFrame } from '../wire/frames.ts'
 import { RETRY_AFTER_MAX_MS } from './limits.ts'
 import { Roster, type RosterChange } from './roster.ts'
@@ -184,6 +184,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
     for (const each of frames) {
+      if (this.state === 'ended') return
       this.#unreported += each.length
       const frame = tryDecode(each)
       if (frame === undefined) this.#emit({ kind: 'drop', reason: 'malformed' })
@@ -233,11 +234,19 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
       case 'refusal':
         if (frame.code === 'rate-limited') this.#pause(frame.retryAfterMs, nowMs)
-        if (frame.code === 'blacklisted') this.#emit({ kind: 'blocked', retryAfterMs: frame.retryAfterMs })
-        return // Fatal refusals come again as close codes.
+        if (frame.code === 'blacklisted') this.#banned(frame.retryAfterMs, nowMs)
+        return // Other fatal refusals come again as close codes.
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
+  }
+
+  /** A ban ends the room and its links at once. The socket's close event can come seconds after this frame. */
+  #banned(retryAfterMs: number, nowMs: number): void {
+    this.#emit({ kind: 'blocked', retryAfterMs })
+    const { socket } = this.#socket
+    const code = CLOSE_CODE_BASE + REFUSAL.blacklisted
+    if (socket !== undefined) this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
   }
 
   #left({ address, reason }: LeftFrame, nowMs: number): readonly RosterChange[] {

@@ -154,6 +154,11 @@ describe('reconnect', () => {
   })
 })
 
+it('ban: ends the room without waiting for the socket to close', () => {
+  const scene = joined(1).says({ kind: 'refusal', code: 'blacklisted', refusedType: 0, retryAfterMs: 0 })
+  expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
+})
+
 describe('ping', () => {
   it('ping: is sent regularly, and an answer keeps the socket', () => {
     const scene = joined().after(HOUR_MS)

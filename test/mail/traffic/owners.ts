@@ -5,7 +5,6 @@
 import type { Priority } from '../../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
-import { Writer } from '../../../protocol/core/wire/bytes.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail } from '../../../protocol/mail/frames.ts'
 import { mailSubprotocols } from '../../../protocol/mail/mailbox/upgrade-headers.ts'
@@ -34,6 +33,8 @@ const TAKE_MS_MAX = 60
 const STAY_MS_MAX = 3_000
 const AWAY_MS_MAX = 800
 const LOT_MAX = 64
+/** An owner's rate limit allows five requests for a pass per second. */
+const PROBE_EVERY_MS = 300
 const WINDOW_ENVELOPES_MIN = 16
 /** Enough for the smallest window of envelopes, in the largest size that is used here. */
 const WINDOW_BYTES = 2 ** 21
@@ -115,6 +116,9 @@ class Home implements Reading {
   readonly life: number
   readonly seen: Set<string>
   readonly batches: Lot[] = []
+  /** Acknowledged since the last request for a pass. */
+  readonly unprobed: string[] = []
+  probedAtMs = 0
   incarnation: string | undefined
   /** The cursor of the last envelope. */
   cursor: Uint8Array | undefined
@@ -204,19 +208,20 @@ export class HomeOwner extends Base {
     this.untaken.add(toBase64url(frame.id))
   }
 
-  /**
-   * Sends the acknowledgement and a request for a pass in one message. When the pass arrives, the envelopes are
-   * deleted.
-   */
+  /** Sends an acknowledgement, and now and then a request for a pass. When that pass arrives, the envelopes before it are deleted. */
   #take(ownerSocket: Home): void {
     const { ledger, number } = this.terms
     const ids = this.batch()
     ledger.ack(ids, ownerSocket.life)
-    ownerSocket.batches.push({ ids, due: ledger.due(number) })
-    const ack = encodeMail({ kind: 'ack', ids: ids.map((id) => fromBase64url(id) as Uint8Array) })
-    const probe = Uint8Array.of(FRAME.passWanted)
-    const message = new Writer().u8(FRAME.batch).u16(ack.length).bytes(ack).u16(probe.length).bytes(probe)
-    ownerSocket.wire?.send(message.done())
+    ownerSocket.unprobed.push(...ids)
+    if (ids.length > 0)
+      ownerSocket.wire?.send(
+        encodeMail({ kind: 'ack', ids: ids.map((id) => fromBase64url(id) as Uint8Array) }),
+      )
+    if (performance.now() - ownerSocket.probedAtMs < PROBE_EVERY_MS) return
+    ownerSocket.probedAtMs = performance.now()
+    ownerSocket.batches.push({ ids: ownerSocket.unprobed.splice(0), due: ledger.due(number) })
+    ownerSocket.wire?.send(Uint8Array.of(FRAME.passWanted))
   }
 
   #confirmed(ownerSocket: Home): void {
@@ -224,7 +229,10 @@ export class HomeOwner extends Base {
     if (batch === undefined) return
     const { ledger } = this.terms
     ledger.taken(batch.ids)
-    const underWay = ownerSocket.batches.reduce((sum, { ids }) => sum + ids.length, this.untaken.size)
+    const underWay = ownerSocket.batches.reduce(
+      (sum, { ids }) => sum + ids.length,
+      this.untaken.size + ownerSocket.unprobed.length,
+    )
     if (underWay < WINDOW_ENVELOPES_MIN) ledger.passedOver(batch.due)
   }
 
@@ -233,6 +241,7 @@ export class HomeOwner extends Base {
     ownerSocket.open = false
     if (ownerSocket.cursor !== undefined)
       this.#cursor = { bytes: ownerSocket.cursor.slice(), reading: ownerSocket }
+    for (const id of ownerSocket.unprobed.splice(0)) this.untaken.add(id)
     for (const { ids } of ownerSocket.batches.splice(0)) for (const id of ids) this.untaken.add(id)
   }
 }

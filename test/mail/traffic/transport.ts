@@ -52,6 +52,8 @@ export const CROWDED = {
   MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
   MAILBOX_STRANGERS_PER_SECOND: 1_000_000,
   MAILBOX_STRANGERS_BYTES_PER_SECOND: 2 ** 30,
+  // A busy mailbox delays its metrics by up to this long, and cannot be evicted meanwhile.
+  REPORT_EVERY_MS: 1_000,
 }
 
 /** An edge that has not answered for this long is dead. */
