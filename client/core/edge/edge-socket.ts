@@ -59,6 +59,8 @@ export class EdgeSocket {
   #isAccepted = false
   #isAdmitting = false
   #wasAccepted = false
+  /** True if the edge has refused an expired token since it last accepted a socket. */
+  #wasExpired = false
   /** The key in `Edge.rejections`. Undefined for a room or topic that the application named. */
   readonly #work: string | undefined
 
@@ -88,6 +90,11 @@ export class EdgeSocket {
     const url = this.edge.address(path)
     url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
     const closed = ({ code, reason }: { code: number; reason: string }) => {
+      // A token can expire on its way to the edge. The refusal is final only if the next token has expired too.
+      if (reason.includes(' has expired') && code === CLOSE_CODE_BASE + REFUSAL['not-allowed']) {
+        this.#wasExpired = !this.#wasExpired
+        if (this.#wasExpired) code = CLOSE_CODE_BASE + REFUSAL['lease-ended']
+      }
       if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
         this.#closeError = closeError(this.edge, code, reason)
       if (
@@ -158,7 +165,8 @@ export class EdgeSocket {
   changed(isAccepted: boolean): void {
     const lost = this.#isAccepted ? 'lost' : 'refused'
     this.#setAccepted(isAccepted)
-    if (!isAccepted) this.#renewing.abort()
+    if (isAccepted) this.#wasExpired = false
+    else this.#renewing.abort()
     if (isAccepted) this.#closeError = this.edge.problem = undefined
     if (isAccepted && !this.#wasAccepted && this.#work === undefined) this.#options.edges.forgetRefusal()
     this.#wasAccepted ||= isAccepted

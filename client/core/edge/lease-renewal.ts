@@ -8,6 +8,8 @@ import { fetchFromEdge, isNotAllowed } from './edge-fetch.ts'
 /** A failed renewal is retried after the first delay, which doubles up to the second. Leases can be as short as a second. */
 const RETRY_MS = 250
 const RETRY_MAX_MS = 5_000
+/** Short enough that several lost requests fit into the 30 s before a lease ends. */
+const REQUEST_TIMEOUT_MS = 5_000
 
 interface LeasedSocket {
   readonly edge: Edge
@@ -27,7 +29,8 @@ export function scheduleRenewal(message: string, { edge, path, room, signal, ref
   url.searchParams.set('lease', id)
   let failures = 0
   const renew = async () => {
-    const isRefused = await fetchFromEdge(edge, url.href, { method: 'POST', room, signal }).then(
+    const attempt = AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)])
+    const isRefused = await fetchFromEdge(edge, url.href, { method: 'POST', room, signal: attempt }).then(
       isNotAllowed,
       // Other failures are retried. If they outlast the lease, the edge closes the socket, and reconnecting reports their cause.
       (error) => error instanceof WaypostError && error.code === 'not-allowed',

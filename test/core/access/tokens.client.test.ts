@@ -230,3 +230,15 @@ it('lease: another peer cannot renew it', { tags: ['slow'] }, async () => {
   const renew = async () => [(await friend.fetch(path, { method: 'POST' })).status, room.state]
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })
+
+it('a token that expires on its way to the edge is replaced', async () => {
+  const expired = signed('HS256', { exp: Math.floor(Date.now() / 1_000) - 3_600 })
+  let isFirst = true
+  const token = (room?: string) => {
+    if (room === undefined || !isFirst) return ours({})()
+    isFirst = false
+    return expired()
+  }
+  const room = await (await openClient(edge.url, { token })).join(newRoom())
+  expect([isFirst, room.state]).toEqual([false, 'joined'])
+})
