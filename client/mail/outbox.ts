@@ -178,7 +178,8 @@ export class Outbox {
     const { to, priority, parts, stored } = message.record
     const expiresAtMs = this.#clock.nowMs() + message.record.expiresAtMs - wallClockMs()
     const sealed = stored === undefined ? undefined : { envelopes: parts, stored }
-    this.#runner.give({ kind: 'add', item: { id, to, priority, expiresAtMs, sealed }, ...how })
+    const item = { id, to, priority, expiresAtMs, sealed, isReceipt: !message.record.isMessage }
+    this.#runner.give({ kind: 'add', item, ...how })
   }
 
   #perform(effect: OutboxEffect): void {

@@ -168,11 +168,20 @@ describe('outbox: refusals', () => {
   it.each([
     ['no-such-mailbox', 'no-mailbox'],
     ['over-quota', 'full'],
+    ['quota', 'quota'],
     ['blocked', 'refused'],
     ['malformed', 'refused'],
     ['too-large', 'refused'],
   ] as const)('outbox: after %s, the message fails as %s', (reason, why) => {
     expect(refused(reason)).toEqual({ words: [`failed a: ${why}`, 'forget a'], left: 0 })
+  })
+
+  it('outbox: keeps receipts that a quota refused, and sends them again', () => {
+    const { give } = outbox()
+    give({ kind: 'add', item: item('a', 'bob', { isReceipt: true }) })
+    give({ kind: 'sealed', id: 'a', envelopes: 1 })
+    expect(give({ kind: 'refused', id: 'a', reason: 'quota', retryAfterMs: 0 })).toEqual([])
+    expect(give({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
   it('outbox: waits for the requested time, up to a maximum', () => {
