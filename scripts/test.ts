@@ -65,8 +65,7 @@ const steps: Record<string, () => boolean> = {
   types: () => run('node', ['scripts/typecheck.ts']),
   tests: runTests,
 }
-if (!isQuick)
-  steps.deploy = () => run('npm', ['run', 'deploy', '--', '--dry-run', '--outdir', join('dist', 'worker')])
+if (!isQuick) steps.deploy = () => run('npm', ['run', 'deploy', '--', '--dry-run'])
 
 mkdirSync(dist, { recursive: true })
 rmSync(report, { force: true })
