@@ -1,12 +1,12 @@
 // The routes for other libraries: 200 clients in pairs send messages of 1.2 KB to each other. Each route is compared with a bare
 // object, and with the library's own server. All servers get their load at the same time.
 
-import * as parties from '../test/parties/library.ts'
-import * as peerjs from '../test/peerjs/library.ts'
+import * as parties from '../test/compat/parties/library.ts'
+import * as peerjs from '../test/compat/peerjs/library.ts'
+import * as tracker from '../test/compat/tracker/library.ts'
+import * as yWebrtc from '../test/compat/y-webrtc/library.ts'
 import { type CompatWire, startOriginal } from '../test/support/compat/wire.ts'
 import { type EdgeOptions, LocalEdge } from '../test/support/local-edge.ts'
-import * as tracker from '../test/tracker/library.ts'
-import * as yWebrtc from '../test/y-webrtc/library.ts'
 import { type Benchmark, row, sleep } from './benchmark.ts'
 import { cpuMilliseconds } from './process-cost.ts'
 import { openSocket } from './socket.ts'

@@ -50,7 +50,7 @@ const OPTIONS = {
 /** The peer is a feature that can be deleted, so the path is computed. It has options of its own. */
 async function peer(args: readonly string[]): Promise<void> {
   requireNode()
-  const { runPeerCommand } = await import(`../client/peer/index${extname(import.meta.url)}`)
+  const { runPeerCommand } = await import(`../client/node/peer/index${extname(import.meta.url)}`)
   process.exitCode = await runPeerCommand(args)
 }
 
@@ -97,7 +97,7 @@ async function run(): Promise<void> {
     case 'drill': {
       requireNode()
       // The feature can be deleted, so the path is computed.
-      const { runRecoveryCommand } = await import(`./recovery/index${extname(import.meta.url)}`)
+      const { runRecoveryCommand } = await import(`./admin/recovery/index${extname(import.meta.url)}`)
       return runRecoveryCommand(positionals, values)
     }
     default:

@@ -21,7 +21,7 @@ interface PageEntry {
 /** A page's code and style load when it is first shown. */
 const PAGES = {
   try: { title: 'Try it', load: () => import('./demo/page.ts') },
-  network: { title: 'Network', style: 'network.css', load: () => import('./network/page.ts') },
+  network: { title: 'Network', style: 'network.css', load: () => import('./monitoring/page.ts') },
   operations: { title: 'Operations', style: 'operations.css', load: () => import('./operations/page.ts') },
   admin: { title: 'Administration', style: 'admin.css', load: () => import('./admin/page.ts') },
   doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('./doctor/page.ts') },

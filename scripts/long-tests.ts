@@ -7,7 +7,10 @@ import type { LongRuns } from '../test/support/long-run.ts'
 import { root } from './paths.ts'
 
 const files = new Map(
-  globSync('test/*/long-runs.ts', { cwd: root }).map((path) => [basename(dirname(path)), join(root, path)]),
+  globSync('test/**/long-runs.ts', { cwd: root, exclude: ['**/node_modules'] }).map((path) => [
+    basename(dirname(path)),
+    join(root, path),
+  ]),
 )
 const runsOf = async (feature: string): Promise<LongRuns> => (await import(files.get(feature) ?? '')).runs
 

@@ -11,7 +11,7 @@ import { root } from './paths.ts'
 const ENTRIES = [...Object.values(manifest.exports), ...Object.values(manifest.bin)]
   .map((target) => (typeof target === 'string' ? target : target.default))
   .flatMap((path) => /dist\/(?!edge\/)(.+)\.js$/.exec(path)?.[1] ?? [])
-  .concat(globSync('cli/*/index.ts', { cwd: root }).map((path) => path.slice(0, -3).replaceAll('\\', '/')))
+  .concat(globSync('cli/*/**/index.ts', { cwd: root }).map((path) => path.slice(0, -3).replaceAll('\\', '/')))
   .map((name) => [name, `${name}.ts`] as const)
 
 /** Code for a Web Worker shares no file with the client. The client imports code on demand, and Vite cannot bundle a worker that does. */

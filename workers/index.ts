@@ -8,17 +8,17 @@ import { withCore } from './core/index.ts'
 import * as features from './features.ts'
 
 export { AgreementLog } from '../durable-objects/agreement/index.ts'
+export { PeerjsShard } from '../durable-objects/compat/peerjs/index.ts'
+export { Tracker } from '../durable-objects/compat/tracker/index.ts'
+export { YWebrtcHub } from '../durable-objects/compat/y-webrtc/index.ts'
+export { YWebsocketRoom } from '../durable-objects/compat/y-websocket/index.ts'
 export { Bookkeeper } from '../durable-objects/core/bookkeeper.ts'
 export { SignalingRoom } from '../durable-objects/core/signaling-room.ts'
 export { TunnelInbox } from '../durable-objects/core/tunnel-inbox.ts'
 export { DhtShard } from '../durable-objects/dht/index.ts'
 export { DocumentLog } from '../durable-objects/documents/index.ts'
 export { RelayMailbox } from '../durable-objects/mail/index.ts'
-export { PeerjsShard } from '../durable-objects/peerjs/index.ts'
 export { TopicRelay } from '../durable-objects/topics/index.ts'
-export { Tracker } from '../durable-objects/tracker/index.ts'
-export { YWebrtcHub } from '../durable-objects/y-webrtc/index.ts'
-export { YWebsocketRoom } from '../durable-objects/y-websocket/index.ts'
 
 EdgeObject.features.push(...Object.values<ObjectFeature>(objectFeatures))
 

@@ -1,7 +1,7 @@
 // The parts of the answer of GET /network/metrics, and its values as text.
 
 import { count } from '../format.ts'
-import type { DeploymentView } from '../network/responses.ts'
+import type { DeploymentView } from '../monitoring/responses.ts'
 
 export type Metrics = DeploymentView
 export type Point = Metrics['points'][number]

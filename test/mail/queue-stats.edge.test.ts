@@ -5,7 +5,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'c
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
 import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { service } from '../network/network.edge.ts'
+import { service } from '../monitoring/network.edge.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { seeded } from '../support/seeded-random.ts'

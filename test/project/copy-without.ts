@@ -13,11 +13,18 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { root } from '../../scripts/paths.ts'
-import { withDependents } from './feature-bases.ts'
+import { GROUPS, withDependents } from './feature-bases.ts'
 
 export function featuresOf(layers: readonly string[]): readonly string[] {
-  const folders = layers.flatMap((layer) => readdirSync(join(root, layer), { withFileTypes: true }))
-  const names = folders.filter((entry) => entry.isDirectory()).map(({ name }) => name)
+  const foldersIn = (...path: string[]) =>
+    readdirSync(join(root, ...path), { withFileTypes: true })
+      .filter((entry) => entry.isDirectory())
+      .map(({ name }) => name)
+  const names = layers.flatMap((layer) =>
+    foldersIn(layer).flatMap((name) =>
+      GROUPS.includes(name) ? foldersIn(layer, name).map((member) => `${name}/${member}`) : [name],
+    ),
+  )
   return [...new Set(names)].filter((name) => !['core', 'testing'].includes(name))
 }
 
@@ -41,8 +48,8 @@ function removeEntryPoints(copy: string): void {
   const path = join(copy, 'package.json')
   const manifest = JSON.parse(readFileSync(path, 'utf8'))
   const deleted = featuresOf(['client']).filter((feature) => !existsSync(join(copy, 'client', feature)))
-  for (const entry of Object.keys(manifest.exports))
-    if (deleted.includes(entry.split('/')[1] ?? '')) delete manifest.exports[entry]
+  for (const [entry, target] of Object.entries<{ default?: string }>(manifest.exports))
+    if (deleted.includes(target.default?.split(/[/.]+/)[3] ?? '')) delete manifest.exports[entry]
   writeFileSync(path, JSON.stringify(manifest))
 }
 

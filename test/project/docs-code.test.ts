@@ -20,7 +20,7 @@ const MODULES = {
   'waypost/react': 'client/react.ts',
   'waypost/agreement': 'client/agreement/index.ts',
   'waypost/documents': 'client/documents/index.ts',
-  'waypost/push': 'client/push/index.ts',
+  'waypost/push': 'client/mail/push/index.ts',
   'waypost/topics': 'client/topics/index.ts',
   'waypost/private': 'client/private/index.ts',
   'waypost/connections': 'client/connections/index.ts',
@@ -28,7 +28,7 @@ const MODULES = {
   'waypost/compute/worker': 'client/compute/worker.ts',
   'waypost/dht': 'client/dht/index.ts',
   'waypost/node': 'client/node.ts',
-  'waypost/peer': 'client/peer/index.ts',
+  'waypost/peer': 'client/node/peer/index.ts',
   'waypost/token': 'client/token.ts',
   'waypost/test': 'cli/test-edge.ts',
 }

@@ -73,8 +73,9 @@ describe('documents', () => {
       ),
       ...secrets.map(([name, { what }]) => `| \`${name}\` | ${what} |`),
     ]
-    const told = read('docs/operations.md').match(/^\| `[A-Z_]+` \|.*$/gm)
-    expect(told).toEqual(rows.map((row) => row.replaceAll('|  |', '| |').replaceAll('|  |', '| |')))
+    const documented = read('docs/operations.md').match(/^\| `[A-Z_]+` \|.*$/gm)
+    const expected = rows.map((row) => row.replaceAll('|  |', '| |').replaceAll('|  |', '| |'))
+    expect(documented?.sort()).toEqual(expected.sort())
   })
 
   it('wrangler.toml: has only known settings, and no secret', () => {

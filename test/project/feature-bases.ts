@@ -2,23 +2,23 @@
 
 /** A feature without a line here is built on the core alone. */
 export const BASES: Readonly<Record<string, readonly string[]>> = {
+  'admin/protection': ['monitoring'],
+  /** The drill writes mail and records. */
+  'admin/recovery': ['dht', 'mail'],
   agreement: ['connections'],
   compute: ['connections', 'dht'],
+  dht: ['connections'],
   documents: ['connections'],
-  ipfs: ['dht'],
-  mesh: ['connections', 'dht'],
-  network: ['blacklist', 'dht', 'mail'],
-  node: ['dht'],
-  peer: ['connections', 'dht', 'documents', 'node', 'private', 'topics'],
+  monitoring: ['admin/blacklist', 'dht', 'mail'],
+  node: ['connections', 'dht', 'documents', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
-  protection: ['network'],
-  push: ['mail'],
-  /** The drill writes mail and records. */
-  recovery: ['dht', 'mail'],
-  topics: ['connections'],
   'react-documents': ['documents', 'react'],
+  topics: ['connections'],
 }
+
+/** These folders are not features themselves. Each folder inside them is one, such as `compat/peerjs`. */
+export const GROUPS: readonly string[] = ['admin', 'compat']
 
 /** Returns a feature and all features that are built on it. A cycle in `BASES` throws. */
 export function withDependents(feature: string, below: readonly string[] = []): readonly string[] {

@@ -15,10 +15,10 @@ const SOURCES = {
   'waypost/connections': ['client/connections/index.ts', 'client/connections/types.ts'],
   'waypost/compute': ['client/compute/index.ts', 'client/compute/api.ts'],
   'waypost/compute/worker': 'client/compute/worker.ts',
-  'waypost/push': 'client/push/index.ts',
+  'waypost/push': 'client/mail/push/index.ts',
   'waypost/dht': 'client/dht/api.ts',
   'waypost/node': ['client/node/index.ts', 'client/node/api.ts'],
-  'waypost/peer': ['client/peer/index.ts', 'client/peer/api.ts'],
+  'waypost/peer': ['client/node/peer/index.ts', 'client/node/peer/api.ts'],
 }
 
 /** Returns what a module exports, with its comments. Of functions, only their first lines. */

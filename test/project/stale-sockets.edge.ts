@@ -14,4 +14,4 @@ export {
   YWebrtcHub,
   YWebsocketRoom,
 } from '../../workers/index.ts'
-export { Chat, default } from '../parties/worker.edge.ts'
+export { Chat, default } from '../compat/parties/worker.edge.ts'

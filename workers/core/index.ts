@@ -17,7 +17,8 @@ const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': '
 
 /** Returns the core and the given features. Some routes of the core describe all features. */
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
-  const others = Object.values(features)
+  // Features add middleware in this order, so it must not depend on how a bundler orders exports.
+  const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
   const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', BOOKKEEPERS: 'Bookkeeper' }
   let text: string | undefined
   const core: EdgeFeature = {

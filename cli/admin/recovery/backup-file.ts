@@ -1,0 +1,70 @@
+// The file of a backup: gzip of lines of JSON. A header comes first, then the pages of each object in order, then an end mark.
+// gzip's checksum shows damage, and the end mark shows a file that was cut short.
+
+import { once } from 'node:events'
+import { createReadStream, createWriteStream, renameSync, rmSync } from 'node:fs'
+import { pipeline } from 'node:stream/promises'
+import { createGunzip, createGzip } from 'node:zlib'
+import type { PageContent, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
+import { CommandError } from '../../command-error.ts'
+
+const HEADER = '{"waypostBackup":1}'
+const END = '{"end":true}'
+/** Most data is encrypted. Coding single bytes recovers what base64 added, and a search for repeats would only cost time. */
+const HUFFMAN_ONLY = 2
+
+/** An object that changed while it was read begins again with page 0. */
+export interface FilePage extends StoredObject {
+  readonly page: number
+  readonly last: boolean
+  readonly content: PageContent
+}
+
+/** An older file of this name stays until the new one is complete. */
+export async function writeBackup(path: string, pages: AsyncIterable<FilePage>): Promise<void> {
+  const partial = `${path}.partial`
+  async function* lines() {
+    yield `${HEADER}\n`
+    for await (const page of pages) yield `${JSON.stringify(page)}\n`
+    yield `${END}\n`
+  }
+  try {
+    rmSync(partial, { force: true })
+    const file = createWriteStream(partial, { mode: 0o600, flags: 'wx', flush: true })
+    await once(file, 'open')
+    await pipeline(lines, createGzip({ strategy: HUFFMAN_ONLY, chunkSize: 2 ** 18 }), file)
+    renameSync(partial, path)
+  } catch (error) {
+    if (!(error instanceof Error && 'syscall' in error)) throw error
+    throw new CommandError(`${path} cannot be written: ${error.message}`)
+  } finally {
+    rmSync(partial, { force: true })
+  }
+}
+
+/** Checks the whole file before it yields the first page. */
+export async function* readBackup(path: string): AsyncGenerator<FilePage> {
+  let [first, last]: (string | undefined)[] = []
+  try {
+    for await (last of linesOf(path)) first ??= last
+  } catch (error) {
+    throw new CommandError(`${path} cannot be read: ${(error as Error).message}`, 'Nothing was restored.')
+  }
+  if (first !== HEADER || last !== END)
+    throw new CommandError(`${path} is not a complete backup of Waypost.`, 'Nothing was restored.')
+  for await (const line of linesOf(path)) if (line !== HEADER && line !== END) yield JSON.parse(line)
+}
+
+async function* linesOf(path: string): AsyncGenerator<string> {
+  const text = createGunzip({ chunkSize: 2 ** 18 }).setEncoding('utf8')
+  pipeline(createReadStream(path), text).catch(() => {}) // Reading `text` throws the same error.
+  let begun = ''
+  for await (const chunk of text as AsyncIterable<string>) {
+    const [rest, ...lines] = chunk.split('\n')
+    begun += rest
+    for (const line of lines) {
+      yield begun
+      begun = line
+    }
+  }
+}

@@ -1,0 +1,87 @@
+// `npx waypost restore`: writes a backup into an edge, or sets all objects back to a time.
+
+import { type Outcome, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import { AdminApi } from '../../admin-api.ts'
+import { CommandError } from '../../command-error.ts'
+import { listObjects, STORAGE } from './backup.ts'
+import { type FilePage, readBackup } from './backup-file.ts'
+import { counted, inParallel, say, secondsSince, showProgress } from './progress.ts'
+
+const USAGE = 'restore https://my-app.example/edge backup.gz'
+const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
+
+export interface RestoreOptions {
+  readonly network?: string | undefined
+  readonly replace?: boolean | undefined
+  /** A binding of wrangler.toml, or the name of a Bookkeeper service. */
+  readonly only?: string | undefined
+  readonly at?: string | undefined
+}
+
+export async function restore(
+  edge: string | undefined,
+  file: string | undefined,
+  options: RestoreOptions,
+): Promise<void> {
+  const api = new AdminApi(edge, USAGE)
+  if (options.at !== undefined && file === undefined) return rewind(api, options.at, options)
+  if (options.at !== undefined || file === undefined)
+    throw new CommandError('restore needs either a file or --at.', `For example: npx waypost ${USAGE}`)
+  const startMs = performance.now()
+  const { restored, kept, keptStores } = await restoreFile(api, file, options)
+  say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
+  if (kept > 0)
+    say(
+      `Skipped ${counted(kept, 'object')} with data, in ${[...keptStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
+    )
+}
+
+export async function restoreFile(api: AdminApi, file: string, { network, replace, only }: RestoreOptions) {
+  const counts = { restored: 0, kept: 0, keptStores: new Set<string>() }
+  const restore = crypto.randomUUID()
+  const write = async ({ content, ...page }: FilePage) => {
+    const query = { ...page, restore, replace }
+    const { outcome } = await api
+      .ask<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
+      .catch((error: Error) => {
+        const hint = `${counted(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
+        throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
+      })
+    if (page.last && outcome !== 'staged') counts[outcome]++
+    if (outcome === 'kept') counts.keptStores.add(storeOf(page))
+    showProgress(`Restored ${counted(counts.restored, 'object')}`)
+  }
+  /** The pages of an object must arrive in order, so only its last page runs in parallel with others. */
+  async function* lastPages() {
+    for await (const page of readBackup(file)) {
+      if (network !== undefined && !page.name.startsWith(`${network}/`)) continue
+      if (only !== undefined && storeOf(page) !== only) continue
+      if (page.last) yield page
+      else await write(page)
+    }
+  }
+  await inParallel(lastPages(), write)
+  return counts
+}
+
+async function rewind(api: AdminApi, time: string, { network, only }: RestoreOptions): Promise<void> {
+  const at = TIME.test(time) ? Date.parse(time) : Number.NaN
+  if (Number.isNaN(at))
+    throw new CommandError(`"${time}" is not a time with a zone.`, 'For example: --at 2026-12-24T18:30Z')
+  const objects = (await listObjects(api, network)).filter(
+    (object) => only === undefined || storeOf(object) === only,
+  )
+  say(`To undo this, restore with --at ${new Date().toISOString()}`)
+  const problems: string[] = []
+  let done = 0
+  await inParallel(objects, async (object) => {
+    await api.ask('POST', STORAGE, { ...object, at }).catch((error: Error) => {
+      // One object that cannot go back must not stop the others halfway.
+      if (!error.message.includes('the object refused')) throw error
+      problems.push(`${object.binding} ${object.name}: ${error.message}`)
+    })
+    showProgress(`Object ${++done} of ${objects.length}`)
+  })
+  say(`Set ${counted(done - problems.length, 'object')} back to ${new Date(at).toISOString()}.`)
+  if (problems.length > 0) throw new CommandError(problems.join('\n'), 'These objects are unchanged.')
+}

@@ -1,0 +1,140 @@
+// Starts an always-on peer: one Node client with a kept identity, its limits, and its duties.
+
+import { isReservedName, isRoomName } from '../../../protocol/core/names.ts'
+import { isPeerId } from '../../../protocol/core/peer-id.ts'
+import { LAYERS } from '../../../protocol/private/directory.ts'
+import { configure } from '../../connections/index.ts'
+import type { Waypost } from '../../core/api/types.ts'
+import { hostOf } from '../../core/features/feature-registry.ts'
+import { checkChoice } from '../../core/options.ts'
+import { openDht } from '../../dht/index.ts'
+import { openPrivateRoutes } from '../../private/index.ts'
+import { openTopic } from '../../topics/index.ts'
+import { connect } from '../index.ts'
+import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
+import { Duties, type Duty } from './duties.ts'
+import { checkRequest, Keeper } from './keeper.ts'
+import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
+
+export async function openPeer(
+  edge: string | readonly string[],
+  options: PeerOptions,
+): Promise<AlwaysOnPeer> {
+  checkPeerOptions(options)
+  const { rooms = [], topics = [], documents = [], content = [], admins = [], password, ...rest } = options
+  const {
+    relay,
+    hop = false,
+    uploadKbps = UPLOAD_KBPS,
+    downloadKbps = Infinity,
+    diskMb = DISK_MB,
+    log = () => {},
+    ...node
+  } = rest
+  const waypost = await connect(edge, { identity: 'peer', ...node })
+  try {
+    const limits = { uploadKbps, downloadKbps, carryKbps: uploadKbps, peerCarryKbps: uploadKbps / 2 }
+    await configure(waypost, { mode: 'carrier', relay: relay ? 'on' : 'off', ...limits })
+    const host = hostOf(waypost, 'peer')
+    const duties = new Duties(log, host.signal)
+    const keeper = new Keeper(waypost, host, duties, diskMb * MB)
+    const secret = password === undefined ? {} : { password }
+    for (const name of rooms) duties.add(roomDuty(waypost, name, secret))
+    for (const name of topics) duties.add(topicDuty(waypost, name, secret))
+    if (hop !== false) duties.add(hopDuty(waypost, hop, log))
+    for (const document of documents) duties.add(keeper.dutyOf({ document }))
+    for (const cid of content) duties.add(keeper.dutyOf({ content: cid }))
+    await keeper.restore()
+    if (admins.length > 0 || duties.status.some(({ kind }) => kind === 'content'))
+      duties.add(downloadRoom(waypost))
+    waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
+      if (!admins.includes(from.id)) return 'refused: this id is no admin of the peer'
+      return keeper.request(request).then(
+        () => 'accepted',
+        ({ message }) => {
+          log(`refused a request of ${from.id}: ${message}`)
+          return `refused: ${message}`
+        },
+      )
+    })
+    return {
+      waypost,
+      get duties() {
+        return duties.status
+      },
+      close: waypost.close,
+      [Symbol.asyncDispose]: waypost.close,
+    }
+  } catch (error) {
+    await waypost.close()
+    throw error
+  }
+}
+
+function roomDuty(waypost: Waypost, name: string, secret: { readonly password?: string }): Duty {
+  const start = async () => {
+    const room = await waypost.join(name, secret)
+    return { isOver: () => room.state === 'closed', stop: room.close }
+  }
+  return { kind: 'room', name, start }
+}
+
+function topicDuty(waypost: Waypost, name: string, secret: { readonly password?: string }): Duty {
+  const start = async () => {
+    const topic = await openTopic(waypost, name, secret)
+    topic.on('message', () => {}) // Otherwise messages wait for a listener.
+    return { isOver: () => topic.state === 'closed', stop: () => topic.close() }
+  }
+  return { kind: 'topic', name, start }
+}
+
+function hopDuty(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (line: string) => void): Duty {
+  const start = async () => {
+    const routes = await openPrivateRoutes(waypost, { hop })
+    let last = ''
+    // The routes mend themselves, so the check only reports their state.
+    const isOver = () => {
+      const { layer } = routes.status()
+      const line =
+        layer === undefined ? 'hop: waits for a place in the directory' : `hop: in the ${layer} layer`
+      if (line !== last) log(line)
+      last = line
+      return false
+    }
+    return { isOver, stop: routes.close }
+  }
+  return { kind: 'hop', name: 'of private routes', start }
+}
+
+/** Peers fetch content in a room that its provider has announced. They reach only the DHT there, and no channel. */
+function downloadRoom(waypost: Waypost): Duty {
+  const name = `downloads ${waypost.id.slice(-16)}`
+  const start = async () => {
+    const room = hostOf(waypost, 'peer').joinRoom(name)
+    await room.wait()
+    await openDht(waypost).announce({ rooms: [name], mailbox: true })
+    return { isOver: () => room.state === 'closed', stop: () => room.leave() }
+  }
+  return { kind: 'room', name, start }
+}
+
+function checkPeerOptions(options: PeerOptions): void {
+  for (const name of ['rooms', 'topics', 'documents', 'content', 'admins'] as const)
+    if (!Array.isArray(options[name] ?? [])) throw new TypeError(`startPeer: ${name} must be a list`)
+  const { rooms = [], topics = [], documents = [], content = [], admins = [] } = options
+  for (const name of [...rooms, ...topics])
+    if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name))
+      throw new RangeError(`startPeer: ${JSON.stringify(name)} is no valid name of a room or topic`)
+  if (typeof (options.hop ?? false) !== 'boolean')
+    checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
+  for (const id of admins)
+    if (!isPeerId(id))
+      throw new RangeError(`startPeer: the admin ${JSON.stringify(id)} is no peer id; use waypost.id`)
+  for (const document of documents) checkRequest({ document })
+  for (const cid of content) checkRequest({ content: cid })
+  for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {
+    const value = options[name] ?? 1
+    if (!Number.isFinite(value) || value <= 0)
+      throw new RangeError(`startPeer: ${name} must be a number above 0`)
+  }
+}

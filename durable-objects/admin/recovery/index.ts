@@ -1,0 +1,103 @@
+// Backups, as a part of each object that stores something. An object restarts after its storage was replaced, because its memory is stale.
+
+import { BACKED_UP } from '../../../protocol/admin/recovery/limits.ts'
+import { type PageWrite, type RecoveryQuestion, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/bookkeeper.ts'
+import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
+import { deleteEverything } from '../../core/storage-events.ts'
+import { BackupCatalog } from './catalog.ts'
+import { CatalogEntry } from './catalog-entry.ts'
+import { hasData, readPage } from './reader.ts'
+import { RESTORE_KEY, writePage } from './writer.ts'
+
+/** By class. */
+const bindings = new WeakMap<object, string | undefined>()
+
+export const recovery: ObjectFeature = {
+  name: 'recovery',
+  services: { catalog: BackupCatalog },
+  attach(ctx, env, objectClass) {
+    const { name } = ctx.id
+    if (name === undefined) return undefined
+    if (!bindings.has(objectClass)) bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
+    const binding = bindings.get(objectClass)
+    if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) return undefined
+    return new Recovery(ctx, new CatalogEntry(ctx, env as BookkeeperEnv, { binding, name }))
+  },
+}
+
+/** The name of the class cannot be used, because a deploy shortens it. */
+function bindingOf(id: DurableObjectId, name: string, env: object): string | undefined {
+  const isNamespace = (value: unknown): value is DurableObjectNamespace =>
+    Object.prototype.toString.call(value) === '[object DurableObjectNamespace]'
+  return Object.entries(env).find(([, value]) => isNamespace(value) && value.idFromName(name).equals(id))?.[0]
+}
+
+class Recovery implements ObjectPart {
+  readonly #ctx: DurableObjectState
+  readonly #entry: CatalogEntry
+  #life: string | undefined
+
+  constructor(ctx: DurableObjectState, entry: CatalogEntry) {
+    this.#ctx = ctx
+    this.#entry = entry
+  }
+
+  async ask(question: RecoveryQuestion): Promise<string | undefined> {
+    const { storage } = this.#ctx
+    switch (question.kind) {
+      case 'read': {
+        this.#life ??= crypto.randomUUID()
+        const alarmAtMs = await storage.getAlarm()
+        // SQLite counts every write since the object started, including those to key-value storage.
+        const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
+        return readPage(storage, question.cursor, alarmAtMs, `${this.#life}.${writes}`)
+      }
+      case 'write':
+        return this.#write(question)
+      case 'mark':
+        return void storage.kv.put(RESTORE_KEY, question.restore)
+      case 'rewind':
+        return this.#rewind(question.toMs)
+      case 'erase':
+        await this.#entry.settled
+        return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
+      case 'confirm':
+        if (!(await this.#entry.renew())) throw new Error('the catalog does not answer')
+        return storage.kv.get<string>(RESTORE_KEY) ?? (hasData(storage) ? undefined : 'empty')
+    }
+  }
+
+  #write(write: PageWrite): string | Promise<undefined> {
+    const { storage } = this.#ctx
+    // The last page comes again if its answer was lost. Newer data must survive that.
+    if (storage.kv.get(RESTORE_KEY) === write.restore) return 'restored'
+    try {
+      const { outcome, alarmAtMs } = writePage(storage, write)
+      if (outcome !== 'restored') return outcome
+      return this.#restartAfter(() => (alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm()))
+    } catch (error) {
+      throw new RangeError((error as Error).message)
+    }
+  }
+
+  async #rewind(toMs: number): Promise<undefined> {
+    const { storage } = this.#ctx
+    try {
+      await storage.onNextSessionRestoreBookmark(await storage.getBookmarkForTime(toMs))
+    } catch (error) {
+      throw new RangeError((error as Error).message)
+    }
+    return this.#restartAfter(async () => {})
+  }
+
+  /** No other event runs until the object has restarted. */
+  #restartAfter(work: () => Promise<unknown>): Promise<undefined> {
+    return this.#ctx.blockConcurrencyWhile(async () => {
+      await work()
+      await this.#ctx.storage.sync()
+      this.#ctx.abort('a restore restarts this object')
+      return undefined
+    })
+  }
+}

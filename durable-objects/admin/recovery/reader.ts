@@ -1,0 +1,93 @@
+// Reads the storage of any object in pages: its schema, the rows of all tables, and its key-value entries.
+
+import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/limits.ts'
+import { fromJson, toJson } from './values.ts'
+
+/** Keys and tables of this feature begin with it, and are in no backup. */
+export const OWN_PREFIX = '_recovery_'
+/** The position of the key-value storage among the tables. */
+const ENTRIES = ''
+
+const SCHEMA = `SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL
+  AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_cf_*' AND tbl_name NOT GLOB '__miniflare*' AND tbl_name NOT GLOB '${OWN_PREFIX}*'
+  ORDER BY type != 'table', name`
+
+/** A table, and the key of the last row that was read from it. */
+type Cursor = readonly [table: string, key: readonly unknown[]]
+
+export const quoted = (name: string) => `"${name.replaceAll('"', '""')}"`
+
+const schemaOf = ({ sql }: DurableObjectStorage) =>
+  sql.exec<{ type: string; name: string; sql: string }>(SCHEMA).toArray()
+
+export const tablesOf = (storage: DurableObjectStorage) =>
+  schemaOf(storage).flatMap(({ type, name }) => (type === 'table' ? [name] : []))
+
+export function hasData(storage: DurableObjectStorage): boolean {
+  return !itemsAfter(storage, undefined).next().done
+}
+
+/** Returns the JSON of a `Page`. It is built from the texts of its rows, because their length decides where it ends. */
+export function readPage(
+  storage: DurableObjectStorage,
+  cursor: string | undefined,
+  alarmAtMs: number | null,
+  version: string,
+): string {
+  const [rows, entries]: [string[], string[]] = [[], []]
+  let next: string | null = null
+  let length = 0
+  const after = cursor === undefined ? undefined : (fromJson(JSON.parse(cursor)) as Cursor)
+  for (const { at, values } of itemsAfter(storage, after)) {
+    const text = JSON.stringify(toJson(values))
+    ;(at[0] === ENTRIES ? entries : rows).push(text)
+    length += text.length
+    if (length < PAGE_LENGTH) continue
+    next = JSON.stringify(toJson(at))
+    break
+  }
+  const schema = JSON.stringify(schemaOf(storage).map(({ sql }) => sql))
+  const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
+  return `{"content":{${head}"rows":[${rows}],"entries":[${entries}]},"next":${JSON.stringify(next)},"version":"${version}"}`
+}
+
+interface Item {
+  readonly at: Cursor
+  readonly values: readonly unknown[]
+}
+
+/** Reads in small batches, because SQLite cannot drop a table while a query is half read. */
+function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
+  const tables = [...tablesOf(storage), ENTRIES]
+  for (const table of tables.slice(after === undefined ? 0 : tables.indexOf(after[0]))) {
+    const read = table === ENTRIES ? entryReader(storage) : rowReader(storage, table)
+    let batch = read(table === after?.[0] ? after[1] : undefined)
+    for (; batch.length > 0; batch = read(batch.at(-1)?.at[1])) yield* batch
+  }
+}
+
+type BatchReader = (afterKey: readonly unknown[] | undefined) => Item[]
+
+function entryReader({ kv }: DurableObjectStorage): BatchReader {
+  return (key) =>
+    [...kv.list({ limit: PAGE_BATCH_ROWS, ...(key && { startAfter: String(key[0]) }) })]
+      .filter(([name]) => !name.startsWith(OWN_PREFIX))
+      .map((values) => ({
+        at: [ENTRIES, [values[0]]],
+        values,
+      }))
+}
+
+function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
+  const columns = sql.exec<{ name: string; pk: number }>(`PRAGMA table_info(${quoted(table)})`).toArray()
+  const primary = columns.filter(({ pk }) => pk > 0).sort((a, b) => a.pk - b.pk)
+  const keys = primary.length === 0 ? ['rowid'] : primary.map(({ name }) => quoted(name))
+  return (key) => {
+    const where = key === undefined ? '' : `WHERE (${keys}) > (${keys.map(() => '?')})`
+    const query = `SELECT ${keys}, * FROM ${quoted(table)} ${where} ORDER BY ${keys} LIMIT ${PAGE_BATCH_ROWS}`
+    return [...sql.exec(query, ...(key ?? [])).raw()].map((row) => ({
+      at: [table, row.slice(0, keys.length)],
+      values: [table, ...row.slice(keys.length)],
+    }))
+  }
+}

@@ -1,0 +1,86 @@
+// Writes the pages of a backup into any object. Pages wait in a table of their own, and the last one replaces all data in one
+// transaction. So a restore that breaks off changes nothing. That table has no migrations, because it exists only during a restore.
+
+import { STAGED_ROW_BYTES } from '../../../protocol/admin/recovery/limits.ts'
+import type { Outcome, PageContent, PageWrite } from '../../../protocol/admin/recovery/pages.ts'
+import { hasData, OWN_PREFIX, quoted, tablesOf } from './reader.ts'
+import { fromJson } from './values.ts'
+
+export const RESTORE_KEY = `${OWN_PREFIX}restore`
+const STAGE = `${OWN_PREFIX}pages`
+const STAGE_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
+
+export interface Written {
+  readonly outcome: Outcome
+  readonly alarmAtMs?: number | null | undefined
+}
+
+/** Throws if a page is invalid or out of order. Then nothing has changed. */
+export function writePage(storage: DurableObjectStorage, write: PageWrite): Written {
+  const { sql } = storage
+  const { restore, number, bytes } = write
+  return storage.transactionSync((): Written => {
+    const isKept = !write.mayReplace && hasData(storage)
+    if (number === 0 || isKept) sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+    if (isKept) return { outcome: 'kept' }
+    if (number > 0) prepareStage(sql, write)
+    if (!write.isLast) {
+      sql.exec(STAGE_TABLE)
+      for (let at = 0; at < bytes.length; at += STAGED_ROW_BYTES)
+        sql.exec(
+          `INSERT INTO ${STAGE} VALUES (?, ?, ?)`,
+          restore,
+          number,
+          bytes.slice(at, at + STAGED_ROW_BYTES).buffer,
+        )
+      return { outcome: 'staged' }
+    }
+    clear(storage)
+    let alarmAtMs: number | null | undefined
+    for (let page = 0; page <= number; page++) {
+      const content: PageContent = JSON.parse(
+        page < number ? stagedText(sql, page) : new TextDecoder().decode(bytes),
+      )
+      if (page === 0 && content.schema === undefined) throw new RangeError('the first page has no schema')
+      alarmAtMs ??= content.alarmAtMs
+      insert(storage, content)
+    }
+    sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+    storage.kv.put(RESTORE_KEY, restore)
+    return {
+      outcome: 'restored',
+      alarmAtMs: typeof alarmAtMs === 'number' && alarmAtMs > 0 ? alarmAtMs : null,
+    }
+  })
+}
+
+/** A page may come twice, if its answer was lost. */
+function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
+  sql.exec(STAGE_TABLE)
+  const before = sql.exec(`SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`, restore, number - 1)
+  if (before.toArray().length === 0)
+    throw new RangeError(`page ${number - 1} is missing; is another restore running?`)
+  sql.exec(`DELETE FROM ${STAGE} WHERE page >= ?`, number)
+}
+
+function stagedText(sql: SqlStorage, page: number): string {
+  const decoder = new TextDecoder()
+  const parts = sql.exec<{ part: ArrayBuffer }>(
+    `SELECT part FROM ${STAGE} WHERE page = ? ORDER BY rowid`,
+    page,
+  )
+  return [...parts].map(({ part }) => decoder.decode(part, { stream: true })).join('')
+}
+
+function clear(storage: DurableObjectStorage): void {
+  for (const table of tablesOf(storage)) storage.sql.exec(`DROP TABLE ${quoted(table)}`)
+  for (const key of Array.from(storage.kv.list(), ([key]) => key))
+    if (!key.startsWith(OWN_PREFIX)) storage.kv.delete(key)
+}
+
+function insert({ sql, kv }: DurableObjectStorage, { schema = [], rows, entries }: PageContent): void {
+  for (const statement of schema) sql.exec(statement)
+  for (const [table, ...values] of rows)
+    sql.exec(`INSERT INTO ${quoted(table)} VALUES (${values.map(() => '?')})`, ...values.map(fromJson))
+  for (const [key, value] of entries) kv.put(key, fromJson(value))
+}

@@ -1,0 +1,115 @@
+// Estimates how much memory a Yjs update takes once it is applied, without building it. Its length says little: ten bytes that create
+// an empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document would reset its neighbours.
+// The weights below are upper bounds from measuring V8's heap (test/compat/y-websocket/memory.test.ts).
+
+import { parseUpdateMetaV2, UpdateDecoderV1 } from 'yjs'
+
+const WEIGHT = {
+  /** Text exists as a string, and in several buffers while it is received, stored and sent. */
+  byte: 5,
+  struct: 300,
+  type: 500,
+  subdocument: 3_000,
+  /** A number, string or key within a value. */
+  scalar: 60,
+  /** An object, array or byte array within a value. */
+  container: 220,
+} as const
+
+/** The kinds of content, in the low five bits of a struct's first byte. */
+const CONTENT = { json: 2, binary: 3, type: 7, subdocument: 9 } as const
+/** The tags of lib0's encoding of values. The remaining tags have no parts. */
+const TAG = { object: 118, array: 117, bytes: 116 } as const
+
+/**
+ * Returns the estimate in bytes, or undefined if the update is malformed. `isSnapshot`: the update is a whole document, whose deleted
+ * ranges cannot split any further structs.
+ */
+export function weightOf(update: Uint8Array, isSnapshot = false): number | undefined {
+  const made: Weigher[] = []
+  try {
+    parseUpdateMetaV2(
+      update,
+      class extends Weigher {
+        constructor(decoder: Weigher['restDecoder']) {
+          super(decoder)
+          made.push(this)
+        }
+      },
+    )
+    const [weigher] = made as [Weigher]
+    const rangeWeight = isSnapshot ? WEIGHT.scalar : 2 * WEIGHT.struct
+    return update.length * WEIGHT.byte + weigher.weight + weigher.countDeletedRanges() * rangeWeight
+  } catch {
+    return undefined
+  }
+}
+
+/** A decoder that adds up what Yjs reads through it, and skips values instead of building them. */
+class Weigher extends UpdateDecoderV1 {
+  weight = 0
+  #content = 0
+
+  override readClient(): number {
+    this.weight += WEIGHT.struct
+    return super.readClient()
+  }
+
+  override readInfo(): number {
+    const info = super.readInfo()
+    this.#content = info & 31
+    this.weight += WEIGHT.struct
+    if (this.#content === CONTENT.binary) this.weight += WEIGHT.container
+    if (this.#content === CONTENT.type) this.weight += WEIGHT.type
+    if (this.#content === CONTENT.subdocument) this.weight += WEIGHT.subdocument
+    return info
+  }
+
+  /** True means that a name of a root type follows, which may create that type. */
+  override readParentInfo(): boolean {
+    const isRoot = super.readParentInfo()
+    if (isRoot) this.weight += WEIGHT.type
+    return isRoot
+  }
+
+  override readString(): string {
+    return this.#content === CONTENT.json ? `${this.readJSON()}` : super.readString()
+  }
+
+  override readJSON(): null {
+    this.weight += WEIGHT.scalar
+    for (const [mark] of super.readString().matchAll(/[[{,:]/g))
+      this.weight += mark === '[' || mark === '{' ? WEIGHT.container : WEIGHT.scalar
+    return null
+  }
+
+  override readAny(): object {
+    const { restDecoder } = this
+    const tag = restDecoder.arr[restDecoder.pos]
+    const isContainer = tag === TAG.object || tag === TAG.array
+    this.weight += isContainer || tag === TAG.bytes ? WEIGHT.container : WEIGHT.scalar
+    if (!isContainer) super.readAny()
+    else {
+      restDecoder.pos++
+      for (let left = this.readLen(); left > 0; left--) {
+        // An unusual key gives its object a hidden class of its own.
+        if (tag === TAG.object) this.weight += WEIGHT.scalar * 2 + this.readKey().length
+        this.readAny()
+      }
+    }
+    return {}
+  }
+
+  /** Reads the delete set, which follows the structs. */
+  countDeletedRanges(): number {
+    let ranges = 0
+    for (let clients = this.readLen(); clients > 0; clients--) {
+      this.readLen()
+      for (let left = this.readLen(); left > 0; left--, ranges++) {
+        this.readDsClock()
+        this.readDsLen()
+      }
+    }
+    return ranges
+  }
+}

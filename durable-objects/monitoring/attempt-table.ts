@@ -1,0 +1,39 @@
+// Stores the votes about direct attempts (protocol/monitoring/attempts.ts), with one row for each pair of providers and NAT types.
+
+import { desc, eq, gt, notInArray } from 'drizzle-orm'
+import { type Attempt, hopelessUntilMs, pairOf, withVote } from '../../protocol/monitoring/attempts.ts'
+import { ATTEMPT_PAIRS_MAX } from '../../protocol/monitoring/limits.ts'
+import type { Tables } from '../core/tables.ts'
+import { attempts } from './schema.ts'
+
+/** Stores the reported attempts, and returns all pairs that are hopeless now. */
+export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): string[] {
+  const db = tables.write()
+  for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {
+    let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
+    for (const attempt of ofPair) votes = withVote(votes, attempt, nowMs)
+    const set = {
+      reportedAtMs: nowMs,
+      hopelessUntilMs: Math.round(hopelessUntilMs(votes, nowMs)) || null,
+      votes,
+    }
+    db.insert(attempts)
+      .values({ pair, ...set })
+      .onConflictDoUpdate({ target: attempts.pair, set })
+      .run()
+  }
+  const hopeless = db
+    .select({ pair: attempts.pair })
+    .from(attempts)
+    .where(gt(attempts.hopelessUntilMs, nowMs))
+  return hopeless.all().map(({ pair }) => pair)
+}
+
+/** Keeps only the most recently reported pairs. This scans the table, so it runs once an hour. */
+export function pruneAttempts(tables: Tables): void {
+  const db = tables.write()
+  const newest = db.select({ pair: attempts.pair }).from(attempts).orderBy(desc(attempts.reportedAtMs))
+  db.delete(attempts)
+    .where(notInArray(attempts.pair, newest.limit(ATTEMPT_PAIRS_MAX)))
+    .run()
+}

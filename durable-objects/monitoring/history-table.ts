@@ -1,0 +1,80 @@
+// Stores counts over time. A report writes only the row of its minute. The first report of a new hour rolls the finished minutes up into
+// rows for their hour and their day, and deletes old rows. So the history needs no alarm, and an idle deployment costs nothing.
+
+import { and, eq, gte, lt, max } from 'drizzle-orm'
+import { addMetrics, type Metrics } from '../../protocol/core/metrics.ts'
+import { DAY_MS, HOUR_MS, KEPT_MS, MINUTE_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
+import type { Tables } from '../core/tables.ts'
+import { history } from './schema.ts'
+
+export const startOf = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
+
+type Row = typeof history.$inferSelect
+
+export class HistoryTable {
+  readonly #tables: Tables
+
+  constructor(tables: Tables) {
+    this.#tables = tables
+  }
+
+  /** Adds counts to a row. `sample` receives the gauges that the row has so far, and returns those to store. */
+  add(
+    { stepMs, network }: Pick<Row, 'stepMs' | 'network'>,
+    nowMs: number,
+    counts: Metrics,
+    sample = (gauges: Metrics | null) => gauges,
+  ): void {
+    const atMs = startOf(nowMs, stepMs)
+    const db = this.#tables.write()
+    const isRow = and(eq(history.stepMs, stepMs), eq(history.atMs, atMs), eq(history.network, network))
+    const before = db.select().from(history).where(isRow).get()
+    const set = { counts: addMetrics(before?.counts ?? {}, counts), gauges: sample(before?.gauges ?? null) }
+    const target = [history.stepMs, history.atMs, history.network]
+    db.insert(history)
+      .values({ stepMs, atMs, network, ...set })
+      .onConflictDoUpdate({ target, set })
+      .run()
+  }
+
+  /** Returns true if an hour has ended since the last call that did. */
+  rollUp(nowMs: number): boolean {
+    const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), startOf(nowMs, HOUR_MS))
+    if (finished.length === 0) return false
+    for (const [hourMs, counts] of grouped(finished, HOUR_MS))
+      for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
+    for (const [stepMs, keptMs] of Object.entries(KEPT_MS)) {
+      const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - keptMs))
+      this.#tables.write().delete(history).where(isOld).run()
+    }
+    return true
+  }
+
+  /** Returns the counts of the whole deployment by the start of their step. Steps without reports are missing. */
+  totals(stepMs: StepMs, fromMs: number, untilMs: number): Map<number, Metrics> {
+    const unfinished =
+      stepMs === MINUTE_MS ? [] : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
+    return grouped([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
+  }
+
+  /** Returns the rows of one network or of all, the oldest first. */
+  rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): Row[] {
+    const isInRange = and(eq(history.stepMs, stepMs), gte(history.atMs, fromMs), lt(history.atMs, untilMs))
+    const where = and(isInRange, network === undefined ? undefined : eq(history.network, network))
+    return this.#tables.read()?.select().from(history).where(where).orderBy(history.atMs).all() ?? []
+  }
+
+  #rolledUpUntilMs(): number {
+    const query = this.#tables.read()?.select({ atMs: max(history.atMs) })
+    return (query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? -HOUR_MS) + HOUR_MS
+  }
+}
+
+function grouped(rows: readonly Row[], stepMs: number): Map<number, Metrics> {
+  const sums = new Map<number, Metrics>()
+  for (const { atMs, counts } of rows) {
+    const startMs = startOf(atMs, stepMs)
+    sums.set(startMs, addMetrics(sums.get(startMs) ?? {}, counts))
+  }
+  return sums
+}

@@ -1,0 +1,129 @@
+// Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while the room hibernates.
+//
+// The state lives in the attachments of the members' sockets, which cost no rows. Each member's note holds its own last report, and the
+// first member's note also holds the state of the room. Older copies of that may remain with other members, so each has a version.
+
+import type { DropReason } from '../../protocol/core/drops.ts'
+import { addMetric, type SourceState } from '../../protocol/core/metrics.ts'
+import type { RoomEffect } from '../../protocol/core/room/machine.ts'
+import type { Member } from '../../protocol/core/room/member.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
+import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
+import { type MemberState, RoomMonitor, type RoomState } from '../../protocol/monitoring/room-monitor.ts'
+import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+
+/** Drops of frames that were not delivered. All others are refusals. */
+const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
+/** Frames that the room relays from one member to others. */
+const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
+/** A busy room saves its counts at most this often. The wait is short, because the room is billed for it. */
+const SAVE_EVERY_MS = 10
+/** A change in a room of this many members weighs double, so that large rooms send their long reports less often. */
+const MEMBERS_PER_WEIGHT = 50
+
+interface Note {
+  readonly own?: MemberState
+  readonly room?: RoomState
+  readonly version?: number
+}
+
+export class RoomReporter implements RoomObserver {
+  readonly #room: ObservedRoom
+  readonly #reporter: MetricsReporter
+  readonly #monitor: RoomMonitor
+  #version = 0
+  #savedAtMs = 0
+  #isSaveScheduled = false
+
+  constructor(room: ObservedRoom) {
+    const { ctx, env, network } = room
+    const source = { kind: 'room', network, name: (ctx.id.name ?? '').slice(network.length + 1) } as const
+    this.#room = room
+    this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
+    this.#monitor = new RoomMonitor(this.#reporter.everyMs)
+    for (const member of room.members()) this.#restore(member)
+  }
+
+  #restore(member: Member): void {
+    const { own, room, version = 0 }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    if (own !== undefined) this.#monitor.members.set(member.address, own)
+    if (version <= this.#version) return
+    this.#version = version
+    Object.assign(this.#monitor.state, room)
+  }
+
+  receive(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+    const report = tryDecodeReport(bytes)
+    if (report === undefined) return 'malformed'
+    if (this.#reporter.everyMs === 0) return undefined
+    const region = this.#room.regionOf(from) || 'unknown'
+    if (!this.#monitor.receive(from.address, region, report, nowMs)) return 'rate-limited'
+    this.#save(from)
+    return undefined
+  }
+
+  observe(effects: readonly RoomEffect[], nowMs: number): void {
+    if (this.#reporter.everyMs === 0) return
+    const { memberCount } = this.#room
+    let hasChanged = false
+    let hasCounted = false
+    for (const effect of effects) {
+      hasCounted = this.#count(effect) || hasCounted
+      hasChanged ||= effect.kind === 'accept' || effect.kind === 'remove'
+      if (effect.kind === 'remove') {
+        // If its closing socket woke the room, this member was not among those that the constructor saw.
+        this.#restore(effect.member)
+        this.#monitor.members.delete(effect.member.address)
+      }
+      // A member that resumes has a new socket, which has no note yet.
+      if (effect.kind === 'accept') this.#save(effect.member)
+    }
+    if (this.#monitor.takeDue(memberCount, nowMs) || hasChanged)
+      this.#reporter.changed(1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT))
+    if (hasCounted || hasChanged) this.#saveSoon(nowMs)
+  }
+
+  /** Returns true if the effect changed the counts. */
+  #count(effect: RoomEffect): boolean {
+    const { counts } = this.#monitor.state
+    if ((effect.kind === 'send' || effect.kind === 'sendAll') && RELAYED.has(effect.frame[0])) {
+      addMetric(counts, 'messages')
+      addMetric(counts, 'bytes', effect.frame.length)
+    } else if (effect.kind === 'refuseJoin') addMetric(counts, `refused ${effect.code}`)
+    else if (effect.kind !== 'drop') return false
+    else if (UNDELIVERED.has(effect.reason)) addMetric(counts, 'dropped', effect.times)
+    else addMetric(counts, `refused ${effect.reason}`)
+    return true
+  }
+
+  #report(): SourceState {
+    const members = [...this.#room.members()].map((member) => {
+      const { address, peer, joinedAtMs } = member
+      return { address, peer, joinedAtMs, region: this.#room.regionOf(member) }
+    })
+    const report = this.#monitor.report(members, Date.now())
+    this.#save()
+    return report
+  }
+
+  #saveSoon(nowMs: number): void {
+    if (this.#isSaveScheduled) return
+    if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) return this.#save()
+    this.#isSaveScheduled = true
+    setTimeout(() => {
+      this.#isSaveScheduled = false
+      this.#save()
+    }, SAVE_EVERY_MS)
+  }
+
+  /** Saves the state of the room, and the last report of `member`. */
+  #save(member?: Member): void {
+    const [first] = this.#room.members()
+    const write = (to: Member, more?: Note) =>
+      this.#room.saveNote(to, JSON.stringify({ own: this.#monitor.members.get(to.address), ...more }))
+    if (member !== undefined && member !== first) write(member)
+    if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
+    this.#savedAtMs = Date.now()
+  }
+}

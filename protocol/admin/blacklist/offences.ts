@@ -1,0 +1,61 @@
+// Defines the offences, and counts them for each peer. Only messages that a peer sent with its own pass or over its
+// own socket count. So no peer can be blamed for another.
+
+import { type PeerId, peerIdText } from '../../core/peer-id.ts'
+import { OFFENCE_REPORTED_AT, OFFENCE_WEIGHTS, OFFENDERS_GATHERED_MAX } from './limits.ts'
+
+export const OFFENCES = [
+  'flooding', // kept sending after hundreds of refusals, over a socket or HTTP
+  'forged', // wrote a record that another peer signed, or whose key does not match
+  'malformed', // sent frames that cannot be decoded
+  'unexpected', // sent frames that are not allowed there
+  'too-large', // sent frames above a size limit
+  'over-quota', // kept writing to the DHT although its quota is full
+] as const
+
+export type Offence = (typeof OFFENCES)[number]
+
+export type OffenceCounts = Readonly<Partial<Record<Offence, number>>>
+
+/** The offences of one peer, as objects and Workers report them to the blacklist. */
+export interface OffenceReport {
+  readonly peer: Uint8Array
+  readonly counts: OffenceCounts
+}
+
+export function offenceOf(reason: string): Offence | undefined {
+  if (reason === 'wrong-signature' || reason === 'wrong-key') return 'forged'
+  return OFFENCES.find((offence) => offence === reason)
+}
+
+export function weightOf(counts: OffenceCounts): number {
+  return OFFENCES.reduce((sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence], 0)
+}
+
+export function gravest(counts: OffenceCounts): Offence {
+  const weight = (offence: Offence) => (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence]
+  return OFFENCES.reduce((worst, offence) => (weight(offence) > weight(worst) ? offence : worst))
+}
+
+export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCounts {
+  const sum = { ...a } as Partial<Record<Offence, number>>
+  for (const offence of OFFENCES)
+    if (b[offence] !== undefined) sum[offence] = (sum[offence] ?? 0) + b[offence]
+  return sum
+}
+
+/** Gathers the offences of each peer until they are worth a report. So a single mistake is never reported. */
+export class OffenceCounter {
+  readonly #peers = new Map<PeerId, OffenceCounts>()
+
+  count(peer: Uint8Array, offence: Offence): OffenceReport | undefined {
+    const id = peerIdText(peer)
+    const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
+    this.#peers.delete(id)
+    if (weightOf(counts) >= OFFENCE_REPORTED_AT) return { peer, counts }
+    this.#peers.set(id, counts)
+    for (const first of this.#peers.keys())
+      if (this.#peers.size > OFFENDERS_GATHERED_MAX) this.#peers.delete(first)
+    return undefined
+  }
+}

@@ -1,0 +1,67 @@
+// The format of backups. The storage of an object is a sequence of pages, whatever its class and its tables.
+
+import { parseBookkeeperName } from '../../core/bookkeeper.ts'
+
+export interface StoredObject {
+  /** The binding of its class in wrangler.toml. */
+  readonly binding: string
+  readonly name: string
+}
+
+/** Returns the name under which `BACKED_UP` and `restore --only` know an object's kind. */
+export function storeOf({ binding, name }: StoredObject): string {
+  return binding === 'BOOKKEEPERS' ? parseBookkeeperName(name).service : binding
+}
+
+/** The Bookkeeper service that lists the objects that store something. */
+export interface CatalogService {
+  note(object: StoredObject, isDeleted: boolean): void
+  /** Returns the next objects of a network, or of all. The list is complete when no object is returned. */
+  list(network: string | undefined, after: StoredObject | undefined): StoredObject[]
+}
+
+/** Values are JSON, as durable-objects/admin/recovery/values.ts writes them. */
+export interface PageContent {
+  /** The statements that create tables and indexes. Only in the first page, like the alarm. */
+  readonly schema?: readonly string[]
+  readonly alarmAtMs?: number | null
+  readonly rows: readonly (readonly [table: string, ...values: unknown[]])[]
+  /** Of the key-value storage. */
+  readonly entries: readonly (readonly [key: string, value: unknown])[]
+}
+
+export interface Page {
+  readonly content: PageContent
+  /** The cursor of the next page. */
+  readonly next: string | null
+  /** Pages with the same version show the same moment. */
+  readonly version: string
+}
+
+export interface PageWrite {
+  /** The same for all pages of one restore. */
+  readonly restore: string
+  readonly number: number
+  readonly isLast: boolean
+  /** False: an object that has data keeps it. */
+  readonly mayReplace: boolean
+  readonly bytes: Uint8Array
+}
+
+/** The questions of the Worker to an object. A call that replaces its storage restarts it, and so fails. */
+export type RecoveryQuestion =
+  | { readonly kind: 'read'; readonly cursor: string | undefined }
+  | ({ readonly kind: 'write' } & PageWrite)
+  /** Stores the id of a restore. A rewind has worked if it is gone afterwards. */
+  | { readonly kind: 'mark'; readonly restore: string }
+  | { readonly kind: 'rewind'; readonly toMs: number }
+  | { readonly kind: 'erase' }
+  /** Answers with the id of the last restore, or with 'empty'. */
+  | { readonly kind: 'confirm' }
+
+export const OUTCOMES = ['staged', 'restored', 'kept'] as const
+export type Outcome = (typeof OUTCOMES)[number]
+
+export function isEmptyPage({ rows, entries }: PageContent): boolean {
+  return rows.length + entries.length === 0
+}

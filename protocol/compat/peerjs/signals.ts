@@ -1,0 +1,71 @@
+// The messages of the PeerJS protocol, and the shard of each id.
+
+import { type JsonFields, jsonFields } from '../../core/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/compat/limits.ts'
+import { shardOf } from '../../core/names.ts'
+import { PEERJS_ID_LENGTH_MAX, PEERJS_SHARDS } from './limits.ts'
+
+export const PEERJS_DEFAULT_KEY = 'peerjs'
+export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
+export const PEERJS_OPEN = '{"type":"OPEN"}'
+export const PEERJS_ID_TAKEN = '{"type":"ID-TAKEN","payload":{"msg":"ID is taken"}}'
+
+/** Headers of an upgrade, set by the Worker: the id, and a hash of the client's token or user. */
+export const PEERJS_ID_HEADER = 'X-Waypost-Peerjs-Id'
+export const PEERJS_OWNER_HEADER = 'X-Waypost-Peerjs-Owner'
+
+const CLIENT_TYPES = ['OFFER', 'ANSWER', 'CANDIDATE', 'LEAVE'] as const
+
+export interface PeerjsSignal {
+  readonly type: (typeof CLIENT_TYPES)[number] | 'EXPIRE'
+  readonly src: string
+  readonly dst: string
+  /** The message that `dst` receives. */
+  readonly text: string
+}
+
+export function isPeerjsId(id: unknown): id is string {
+  return (
+    typeof id === 'string' && id.length <= PEERJS_ID_LENGTH_MAX && /^[a-z\d]+(?:[ _-][a-z\d]+)*$/i.test(id)
+  )
+}
+
+/** Returns true for a UUID, which a client gets if it asks for no id. */
+export function isRandomPeerjsId(id: string): boolean {
+  return /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/.test(id)
+}
+
+export function peerjsShardOf(id: string): number {
+  return shardOf(id, PEERJS_SHARDS)
+}
+
+/** The client reports this as a `server-error` with the message. */
+export function peerjsError(message: string): string {
+  return JSON.stringify({ type: 'ERROR', payload: { msg: message } })
+}
+
+/** Returns undefined for a message that a client may not send to another. */
+export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
+  const { dst, payload } = fields
+  const type = CLIENT_TYPES.find((known) => known === fields.type)
+  // An offer to an invalid id expires like one to an absent peer.
+  if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX) return undefined
+  // The receiving client throws if an offer has no payload.
+  const { connectionId } = jsonFields(payload)
+  if (type !== 'LEAVE' && (typeof connectionId !== 'string' || connectionId.length > ECHOED_ID_LENGTH_MAX))
+    return undefined
+  try {
+    const text = JSON.stringify({ type, src, dst, payload })
+    // A number such as 1e20 grows when it is encoded again.
+    return text.length > SIGNALING_LIMITS.frameLengthMax ? undefined : { type, src, dst, text }
+  } catch {
+    // The payload is nested too deeply.
+    return undefined
+  }
+}
+
+/** Returns the reply to an offer that was not delivered. The client reports `peer-unavailable`. */
+export function peerjsExpiryOf(offer: PeerjsSignal): PeerjsSignal {
+  const message = { type: 'EXPIRE', src: offer.dst, dst: offer.src } as const
+  return { ...message, text: JSON.stringify(message) }
+}

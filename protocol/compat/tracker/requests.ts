@@ -1,0 +1,119 @@
+// Reads the frames of WebTorrent tracker clients. The object that holds a socket keeps its memberships, and turns each frame into a
+// request for the object that holds the swarm.
+
+import { type JsonFields, jsonFields } from '../../core/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX } from '../../core/compat/limits.ts'
+import { type Random, randomU32 } from '../../core/machine-interface.ts'
+import { TRACKER_OFFERS_MAX, TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from './limits.ts'
+
+export interface Membership {
+  readonly peerId: string
+  /** The first announce of this peer id. It orders sockets that have the same id. */
+  readonly sinceMs: number
+  readonly isSeeder: boolean
+  /** Counted until the end of the warm-up. */
+  readonly announces: number
+  /** During the warm-up, offers go to the other members in rotation. So a client with one offer at a time reaches them all. */
+  readonly cursor: number
+}
+
+/** The swarms of one socket, by info hash. */
+export type Memberships = Map<string, Membership>
+
+/** `offers` and `answer` are the frames that other members receive. */
+export type SwarmRequest = { readonly hash: string } & (
+  | {
+      readonly kind: 'announce'
+      readonly membership: Membership
+      readonly offers: readonly string[]
+      readonly cursor: number
+    }
+  | { readonly kind: 'answer'; readonly toPeerId: string; readonly answer: string }
+  | { readonly kind: 'stop' | 'leave' }
+)
+
+export type TrackerRequest =
+  | SwarmRequest
+  | { readonly kind: 'scrape'; readonly hashes: readonly string[] }
+  | { readonly kind: 'failure'; readonly reply: string }
+
+/** Info hashes and ids have twenty bytes, with one character for each. */
+const isId = (value: unknown): value is string => typeof value === 'string' && value.length === 20
+
+/** Updates `joined`, where an unchanged membership stays the same object. Returns undefined for a frame that is ignored. */
+export function readTrackerRequest(
+  fields: JsonFields,
+  joined: Memberships,
+  nowMs: number,
+  random: Random,
+): TrackerRequest | undefined {
+  const { action, info_hash: hash, peer_id: peerId } = fields
+  // A scrape without hashes lists nothing, because a hash is enough to join its swarm.
+  if (action === 'scrape')
+    return { kind: 'scrape', hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))] }
+  if (action !== 'announce' || !isId(hash) || !isId(peerId))
+    return failure('invalid action, info_hash or peer_id')
+  const known = joined.get(hash)
+  if (fields.answer !== undefined) {
+    const answer = known && relayed('answer', hash, known.peerId, fields)
+    return answer && isId(fields.to_peer_id)
+      ? { kind: 'answer', hash, toPeerId: fields.to_peer_id, answer }
+      : undefined
+  }
+  if (fields.event === 'stopped') {
+    joined.delete(hash)
+    return { kind: 'stop', hash }
+  }
+  if (known === undefined && joined.size >= TRACKER_SWARMS_MAX)
+    return failure('too many swarms on this socket', hash)
+  const offers: string[] = []
+  for (const offer of Array.isArray(fields.offers) ? fields.offers.slice(0, TRACKER_OFFERS_MAX) : []) {
+    const frame = relayed('offer', hash, peerId, jsonFields(offer))
+    if (frame !== undefined) offers.push(frame)
+  }
+  const isSeeder = fields.left === 0 || fields.event === 'completed'
+  const start = randomU32(random) >>> 4
+  // Most announces change nothing, and so need not be saved.
+  if (known?.peerId === peerId && known.isSeeder === isSeeder && known.announces >= TRACKER_WARM_UP.announces)
+    return { kind: 'announce', hash, membership: known, offers, cursor: start }
+  const membership = {
+    peerId,
+    sinceMs: known?.peerId === peerId ? known.sinceMs : nowMs,
+    isSeeder,
+    announces: (known?.announces ?? 0) + 1,
+    cursor: (known?.cursor ?? start) + offers.length,
+  }
+  joined.set(hash, membership)
+  return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
+}
+
+/** WebTorrent drops its socket for minutes if a frame has no known action. */
+function failure(reason: string, hash?: string): TrackerRequest {
+  return {
+    kind: 'failure',
+    reply: JSON.stringify({ action: 'announce', info_hash: hash, 'failure reason': reason }),
+  }
+}
+
+/** Copies only the known fields. Returns undefined if one is invalid. */
+function relayed(
+  type: 'offer' | 'answer',
+  hash: string,
+  peerId: string,
+  fields: JsonFields,
+): string | undefined {
+  const { sdp } = jsonFields(fields[type])
+  const { offer_id } = fields
+  if (typeof sdp !== 'string' || typeof offer_id !== 'string' || offer_id.length > ECHOED_ID_LENGTH_MAX)
+    return undefined
+  const description = { type, sdp }
+  // `stringify` leaves out the undefined field. A computed key would make it slower.
+  return JSON.stringify({
+    action: 'announce',
+    info_hash: hash,
+    peer_id: peerId,
+    offer_id,
+    offer: type === 'offer' ? description : undefined,
+    answer: type === 'answer' ? description : undefined,
+  })
+}

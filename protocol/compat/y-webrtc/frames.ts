@@ -1,0 +1,37 @@
+// The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
+
+import { jsonFields } from '../../core/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX } from '../../core/compat/limits.ts'
+
+export const Y_WEBRTC_PING = '{"type":"ping"}'
+export const Y_WEBRTC_PONG = '{"type":"pong"}'
+
+export type TopicFrame =
+  | { readonly type: 'subscribe' | 'unsubscribe'; readonly topics: readonly string[] }
+  | { readonly type: 'publish'; readonly topic: string; readonly dataJson: string }
+  | { readonly type: 'ping' }
+
+/** Returns undefined if the frame is malformed. */
+export function parseTopicFrame(text: string): TopicFrame | undefined {
+  try {
+    const { type, topic, topics, data = null } = JSON.parse(text) as Record<string, unknown>
+    if (type === 'ping') return { type }
+    // Deeply nested data can throw in `stringify`, so it is encoded here.
+    if (type === 'publish' && typeof topic === 'string') {
+      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX) return undefined
+      const dataJson = JSON.stringify(data)
+      // A number such as 1e20 grows when it is encoded again, which would evade the limits.
+      return dataJson.length > text.length ? undefined : { type, topic, dataJson }
+    }
+    if (type !== 'subscribe' && type !== 'unsubscribe') return undefined
+    return Array.isArray(topics) && topics.every((each) => typeof each === 'string')
+      ? { type, topics }
+      : undefined
+  } catch {
+    return undefined
+  }
+}
+
+export function publishFrame(topic: string, dataJson: string, clients: number): string {
+  return `{"type":"publish","topic":${JSON.stringify(topic)},"data":${dataJson},"clients":${clients}}`
+}

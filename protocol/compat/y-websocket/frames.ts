@@ -1,0 +1,95 @@
+// The frames of y-websocket. Numbers are varints, and a length precedes each byte string.
+
+import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
+import {
+  AWARENESS_CLOCK_MAX,
+  AWARENESS_SOCKET_CLIENTS_MAX,
+  AWARENESS_STATE_BYTES_MAX,
+  Y_WEBSOCKET_LIMITS,
+} from './limits.ts'
+
+const TYPE = { sync: 0, awareness: 1, query: 3 } as const
+/** By their numbers. Yjs calls the first two "step 1" and "step 2". */
+const SYNC_KINDS = ['state-vector', 'difference', 'update'] as const
+type SyncKind = (typeof SYNC_KINDS)[number]
+
+export interface AwarenessEntry {
+  readonly client: number
+  readonly clock: number
+  /** JSON text, or null if the client has left. */
+  readonly state: string | null
+}
+
+export type YjsFrame =
+  | { readonly kind: SyncKind; readonly bytes: Uint8Array }
+  | { readonly kind: 'awareness'; readonly entries: readonly AwarenessEntry[] }
+  | { readonly kind: 'query' }
+  | { readonly kind: 'unknown' }
+
+export const AWARENESS_QUERY = Uint8Array.of(TYPE.query)
+
+/** Returns undefined if the frame is malformed. */
+export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
+  try {
+    const reader = new Reader(frame)
+    const type = readVarint(reader)
+    if (type === TYPE.query) return { kind: 'query' }
+    if (type === TYPE.awareness)
+      return { kind: 'awareness', entries: readEntries(new Reader(reader.bytes(readVarint(reader)))) }
+    // Other providers add types of their own.
+    if (type !== TYPE.sync) return { kind: 'unknown' }
+    const kind = SYNC_KINDS[readVarint(reader)]
+    return kind && { kind, bytes: reader.bytes(readVarint(reader)) }
+  } catch {
+    return undefined
+  }
+}
+
+export function syncFrame(kind: SyncKind, bytes: Uint8Array): Uint8Array<ArrayBuffer> {
+  return writeBytes(new Writer().u8(TYPE.sync).u8(SYNC_KINDS.indexOf(kind)), bytes).done()
+}
+
+export function awarenessFrame(entries: readonly AwarenessEntry[]): Uint8Array<ArrayBuffer> {
+  const body = writeVarint(new Writer(), entries.length)
+  for (const { client, clock, state } of entries) {
+    writeVarint(body, client)
+    writeVarint(body, clock)
+    writeBytes(body, utf8(state ?? 'null'))
+  }
+  return writeBytes(new Writer().u8(TYPE.awareness), body.done()).done()
+}
+
+function readEntries(reader: Reader): readonly AwarenessEntry[] {
+  const count = readVarint(reader)
+  if (count > Y_WEBSOCKET_LIMITS.socketsMax * AWARENESS_SOCKET_CLIENTS_MAX)
+    throw new RangeError('too many awareness entries')
+  const entries: AwarenessEntry[] = []
+  for (let i = 0; i < count; i++) {
+    const client = readVarint(reader)
+    const clock = readVarint(reader)
+    const length = readVarint(reader)
+    const text = reader.text(length)
+    // Invalid JSON must throw here, or it would throw in every client.
+    if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX)
+      entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
+  }
+  return entries
+}
+
+function readVarint(reader: Reader): number {
+  let value = 0
+  for (let factor = 1; factor < Number.MAX_SAFE_INTEGER; factor *= 128) {
+    const byte = reader.u8()
+    value += (byte % 128) * factor
+    if (byte < 128 && Number.isSafeInteger(value)) return value
+  }
+  throw new RangeError('the varint is too large')
+}
+
+function writeVarint(writer: Writer, value: number): Writer {
+  return value < 128 ? writer.u8(value) : writeVarint(writer.u8(128 + (value % 128)), Math.floor(value / 128))
+}
+
+function writeBytes(writer: Writer, bytes: Uint8Array): Writer {
+  return writeVarint(writer, bytes.length).bytes(bytes)
+}

@@ -1,0 +1,100 @@
+// The cached blacklist: how old it may be, when it is read again, and which verdict holds while it cannot be read.
+
+import { describe, expect, it } from 'vitest'
+import { BlacklistCache, retryAfterMsOf } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import { COPIES_MAX, COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { BucketTable } from '../../../protocol/core/rate-limit/bucket-table.ts'
+
+const mallory = new Uint8Array(32).fill(1)
+const alice = new Uint8Array(32).fill(2)
+const NOW = 1_000_000
+
+describe('a cached list', () => {
+  const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
+
+  it('blacklist cache: fetches an unknown or old list, and backs off after a failure', () => {
+    const copy = new BlacklistCache().of('n')
+    expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
+    copy.pauseFetches(NOW - FETCH_PAUSE_MS)
+    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([false, true])
+    copy.update(list, NOW)
+    expect([-1, 0].map((ms) => copy.needsFetch(COPY_FRESH_MS, NOW + COPY_FRESH_MS + ms))).toEqual([
+      false,
+      true,
+    ])
+  })
+
+  it('blacklist cache: keeps the bans of an unchanged list, and ends a ban on time without a fetch', () => {
+    const copy = new BlacklistCache().of('n')
+    copy.update(list, NOW)
+    copy.update(undefined, NOW + 1)
+    expect(copy.banOf(alice, NOW)).toBeUndefined()
+    expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
+  })
+
+  it('blacklist cache: forgets its copies when it has too many', () => {
+    const cache = new BlacklistCache()
+    cache.of('first').update(list, NOW)
+    for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
+    expect(cache.of('first').version).toBe('a')
+    cache.of('one more')
+    expect(cache.of('first').version).toBeUndefined()
+  })
+
+  it('retryAfterMsOf(): fits the end of a ban into the 32 bits of a refusal', () => {
+    expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([0, 5, 1])
+    expect(retryAfterMsOf(1e15, 5)).toBe(2 ** 32 - 1)
+  })
+})
+
+describe('rate limit buckets', () => {
+  const rate = { perSecond: 10, burst: 20 }
+
+  it('bucket table: allows a burst, then a steady rate, for each name', () => {
+    const buckets = new BucketTable(10)
+    for (let n = 0; n < 20; n++) expect(buckets.take('a', rate, NOW).ok).toBe(true)
+    expect(buckets.take('a', rate, NOW)).toEqual({ ok: false, retryAfterMs: 100 })
+    expect([buckets.waitMs('a', rate, NOW), buckets.waitMs('b', rate, NOW)]).toEqual([100, 0])
+    expect(buckets.take('b', rate, NOW).ok).toBe(true)
+    expect(buckets.take('a', rate, NOW + 100).ok).toBe(true)
+  })
+
+  it('bucket table: reserves part of the burst for urgent requests', () => {
+    const buckets = new BucketTable(10)
+    let low = 0
+    while (buckets.take('a', rate, NOW, 0.5).ok) low++
+    expect(low).toBe(10)
+    let critical = 0
+    while (buckets.take('a', rate, NOW, 1).ok) critical++
+    expect(critical).toBe(10)
+  })
+
+  it('bucket table: returns which part of the burst is spent', () => {
+    const buckets = new BucketTable(10)
+    const used = (nowMs: number) => buckets.used('a', rate, nowMs)
+    expect(used(NOW)).toBe(0)
+    for (let n = 0; n < 5; n++) buckets.take('a', rate, NOW)
+    expect([used(NOW), used(NOW + 100), used(NOW + 9_999)]).toEqual([0.25, 0.2, 0])
+    buckets.take('b', rate, NOW, 1, 40)
+    expect(buckets.used('b', rate, NOW)).toBe(1)
+  })
+
+  it('bucket table: evicts the least recently used bucket', () => {
+    const buckets = new BucketTable(2)
+    for (const name of ['a', 'b', 'a', 'c']) buckets.take(name, rate, NOW)
+    expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([true, false, true])
+  })
+
+  it('bucket table: evicts unused buckets first, and stays within its limit', () => {
+    const buckets = new BucketTable(3)
+    for (let n = 0; n < 100; n++) buckets.take(`${n}`, rate, NOW + n)
+    expect(buckets.size).toBeLessThanOrEqual(3)
+    const kept = new BucketTable(2)
+    for (let n = 0; n < 20; n++) kept.take('flooder', rate, NOW)
+    kept.take('a', rate, NOW)
+    kept.take('b', rate, NOW + 200)
+    expect(kept.take('flooder', rate, NOW + 200)).toMatchObject({ ok: true })
+    expect(kept.waitMs('flooder', { perSecond: 10, burst: 1 }, NOW + 200)).toBeGreaterThan(1_000)
+  })
+})

@@ -1,0 +1,72 @@
+// What the blacklist costs, and how soon a ban takes effect, in the production-like mode. There, each request may meet a new isolate.
+
+import { expect, it } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import type { Room } from '../../../client/index.ts'
+import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { openClient } from '../../support/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
+
+const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+const start = () => startCloudEdge({ cloud: { requestsPerIsolate: 1, latencyMs: 50 } })
+const peerOf = (edge: TestEdge) => openClient(edge.url, { relayOnly: true })
+const fetches = async (edge: TestEdge) =>
+  (await edge.meters()).by.calls['Bookkeeper#blacklist.listedSince'] ?? 0
+
+async function ban(edge: TestEdge, id: string): Promise<void> {
+  const body = JSON.stringify({ id, reason: 'admin' })
+  expect((await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })).status).toBe(201)
+}
+
+let updates = 0
+
+/** Sends a presence update through the room, and waits until it has arrived. */
+async function relay(from: Room, to: Room): Promise<void> {
+  const presence = { update: ++updates }
+  from.updatePresence(presence)
+  await expect.poll(() => to.peers[0]?.presence, { interval: 10 }).toEqual(presence)
+}
+
+it('join: waits for one object call in a fresh isolate, and several joins share one fetch of the list', async () => {
+  await using edge = await start()
+  for (let peers = 0; peers < 3; peers++) await (await peerOf(edge)).join('lobby')
+  const chains = (await edge.requests()).flatMap(({ chain }) => (chain.length > 0 ? [chain] : []))
+  expect(chains).toEqual(Array(3).fill(['SignalingRoom.fetch']))
+  expect(await fetches(edge)).toBe(1)
+})
+
+it('quiet room: fetches the list once in five minutes', async () => {
+  await using edge = await start()
+  const ada = await (await peerOf(edge)).join('lobby')
+  await edge.advance(COPY_FRESH_MS)
+  const bob = await (await peerOf(edge)).join('lobby')
+  await expect.poll(() => ada.peers.length).toBe(1)
+  await relay(ada, bob)
+  await edge.resetMeters()
+  for (let ms = 0; ms <= 2 * COPY_QUIET_MS; ms += COPY_FRESH_MS) {
+    await edge.advance(COPY_FRESH_MS)
+    await relay(ada, bob)
+    await relay(bob, ada)
+  }
+  expect(await fetches(edge)).toBe(2)
+})
+
+it('banned peer: is removed without sending anything if it joins where the ban is not known yet', async () => {
+  await using edge = await start()
+  const mallory = await peerOf(edge)
+  await ban(edge, mallory.id)
+  const room = await mallory.join('lobby')
+  await expect.poll(() => room.state).toBe('closed')
+  await expect(mallory.join('lobby')).rejects.toMatchObject({ code: 'not-allowed' })
+})
+
+it('banned peer: is removed from its room at once, although nobody sends anything', async () => {
+  await using edge = await start()
+  const mallory = await peerOf(edge)
+  const [ada, room] = [await (await peerOf(edge)).join('lobby'), await mallory.join('lobby')]
+  await expect.poll(() => ada.peers.length).toBe(1)
+  const topology = () => fetch(`${edge.url}/network/topology`, { headers }).then((answer) => answer.text())
+  await expect.poll(topology).toContain(mallory.id)
+  await ban(edge, mallory.id)
+  await expect.poll(() => [room.state, ada.peers.length]).toEqual(['closed', 0])
+})

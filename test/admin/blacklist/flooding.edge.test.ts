@@ -1,0 +1,48 @@
+// A peer that ignores the rate limits of the Worker is put on the blacklist.
+
+import { afterEach, expect, it, vi } from 'vitest'
+import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/rate-limit/request-limits.ts'
+import { ask } from '../../core/gate-requests.edge.ts'
+import { deployedWith } from '../../core/rooms.edge.ts'
+import { newPeer } from '../../support/edge/socket.ts'
+import { passFor } from '../../support/passes.ts'
+import { CLOSED } from '../../support/tokens.ts'
+import { listingOf } from './listings.edge.ts'
+
+// Only the peer is limited. Refusals by address are no offence.
+const limits = {
+  RATE_PEER_PER_SECOND: 1,
+  RATE_ADDRESS_PER_SECOND: 0,
+  RATE_NETWORK_PER_SECOND: 0,
+  RATE_PRESSED_PER_SECOND: 0,
+  RATE_LOCAL: 'on',
+  RATE_LIMITER: undefined,
+}
+
+afterEach(() => vi.restoreAllMocks())
+
+it('blacklist: lists a peer for flooding after hundreds of refusals', () => {
+  return deployedWith(limits, async () => {
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    const peer = newPeer()
+    const headers = { Authorization: `Bearer ${await passFor(peer)}` }
+    const asks = async (times: number) => {
+      for (let n = 0; n < times; n++) await ask('/v1/turn', { headers })
+    }
+    const listing = () => listingOf(peer)
+    await asks(7 + REQUEST_REFUSALS_BURST)
+    expect(await listing()).toBe(undefined)
+    await asks(1)
+    await expect.poll(listing).toMatchObject({ reason: 'flooding' })
+  })
+})
+
+it('blacklist: stores nothing about a flooding caller that has no token on a closed edge', () =>
+  deployedWith({ ...limits, ...CLOSED }, async () => {
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    const peer = newPeer()
+    const headers = { Authorization: `Bearer ${await passFor(peer)}` }
+    for (let n = 0; n < 20 + REQUEST_REFUSALS_BURST; n++)
+      expect((await ask('/v1/turn', { headers })).code).toBe('not-allowed')
+    expect(await listingOf(peer)).toBe(undefined)
+  }))

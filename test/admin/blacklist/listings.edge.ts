@@ -1,0 +1,15 @@
+// Peers on the blacklist of the edge under test.
+
+import { env } from 'cloudflare:workers'
+import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { asAdmin } from '../../support/edge/admin.ts'
+
+export const lists = (peer: Uint8Array, network: string, more: object = {}) =>
+  asAdmin('POST', '/network/blacklist', { network, id: peerIdText(peer), reason: 'admin', ...more })
+
+export const listingOf = (peer: Uint8Array, network = 'default') =>
+  blacklistClient(env as never, network).listing(peer)
+
+export const unlists = (peer: Uint8Array, network: string) =>
+  asAdmin('DELETE', `/network/blacklist/${peerIdText(peer)}?network=${network}`)

@@ -1,0 +1,24 @@
+// The routes that drain an edge.
+
+import { expect, it } from 'vitest'
+import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
+import { ADMIN, administered } from '../../support/edge/admin.ts'
+import { ask } from '../../support/edge/request.ts'
+import { RoomSocket } from '../../support/edge/socket.ts'
+
+const drain = (method: string, headers = {}) => administered(() => ask('/v1/drain', { method, headers }))
+
+it('drain: only an administrator can begin or end it', async () => {
+  for (const method of ['PUT', 'DELETE']) expect((await drain(method)).body.error.code).toBe('admin-missing')
+  expect((await drain('GET')).body).toEqual({ drained: false })
+})
+
+it('drain: clients get notice, rooms stay open, and undo ends it', async () => {
+  const leaveInMs = (await drain('PUT', ADMIN)).body.leaveInMs as number
+  expect(leaveInMs).toBeGreaterThan(DRAIN_NOTICE_MS - 5_000)
+  await (await RoomSocket.join('drained')).welcomed()
+  expect((await drain('GET')).body.drained).toBe(true)
+  expect((await drain('PUT', ADMIN)).body.leaveInMs).toBeLessThan(leaveInMs)
+  await drain('DELETE', ADMIN)
+  expect((await drain('GET')).body).toEqual({ drained: false })
+})

@@ -1,0 +1,51 @@
+// The flood of the core's tests, with a webhook for alerts, and with peers that have a pass and the attackers' pattern.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { openSocket } from '../../../bench/socket.ts'
+import { framesOf } from '../../../protocol/core/wire/batch.ts'
+import { decode } from '../../../protocol/core/wire/codec.ts'
+import { type FloodTerms, flood } from '../../core/flood/flood.ts'
+import type { LocalEdge } from '../../support/local-edge.ts'
+import { newJoin } from '../../support/node-member.ts'
+import { offerOf } from '../../support/passes.ts'
+import { Webhook } from '../../support/webhook.ts'
+
+const JOIN_EVERY_MS = 250
+
+export async function attack(terms: FloodTerms) {
+  const webhook = await Webhook.start()
+  /** Joins of peers with a pass, by outcome. */
+  const joins: Record<string, number> = {}
+  let startMs = 0
+  const meanwhile = async (edge: LocalEdge, signal: AbortSignal) => {
+    startMs = performance.now()
+    for (let number = 0; !signal.aborted; number++) {
+      const [outcome] = await Promise.all([join(edge, number).catch(String), sleep(JOIN_EVERY_MS)])
+      joins[outcome] = (joins[outcome] ?? 0) + 1
+    }
+  }
+  try {
+    const story = await flood({ ...terms, vars: { ...terms.vars, ALERT_URL: webhook.url }, meanwhile })
+    const first = webhook.received.find(({ body }) => JSON.parse(body).alert === 'attack')
+    return { ...story, joins, notices: webhook.notices, alertMs: first && Math.round(first.atMs - startMs) }
+  } finally {
+    webhook.stop()
+  }
+}
+
+/** Resolves to the kind or code of the first frame. */
+async function join({ port }: LocalEdge, number: number): Promise<string> {
+  const socket = await openSocket(port, `/v1/rooms/returning-${number % 10}`, {
+    'Sec-WebSocket-Protocol': (await offerOf(newJoin())).join(', '),
+    'CF-Connecting-IP': `10.1.${(number >> 8) & 255}.${number & 255}`,
+    'User-Agent': 'flood/1.0',
+  })
+  return new Promise<string>((resolve) => {
+    socket.onClose = () => resolve('closed')
+    socket.onMessage = (message) => {
+      const frame = decode(([...framesOf(message)][0] ?? message).slice())
+      resolve(frame.kind === 'refusal' ? frame.code : frame.kind)
+    }
+    socket.start()
+  }).finally(() => socket.destroy())
+}

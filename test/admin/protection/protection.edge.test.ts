@@ -1,0 +1,160 @@
+// The protection in a real Worker: lists of addresses, the stages of an attack, and the cap on connections.
+
+import { afterEach, expect, it, vi } from 'vitest'
+import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
+import { audienceOf } from '../../../protocol/core/crypto/admission/audience.ts'
+import { STAMP_BYTES } from '../../../protocol/core/crypto/admission/layout.ts'
+import { STAMP_BITS_MAX } from '../../../protocol/core/crypto/admission/limits.ts'
+import {
+  encodePassRequest,
+  makeClientChallenge,
+  socketOfRoom,
+} from '../../../protocol/core/crypto/admission/pass-request.ts'
+import { peerIdOf, sessionOf } from '../../../protocol/core/crypto/identity.ts'
+import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { ask, codes, enters } from '../../core/gate-requests.edge.ts'
+import { askWith, deployedWith } from '../../core/rooms.edge.ts'
+import { ADMIN, administered, asAdmin } from '../../support/edge/admin.ts'
+import { joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { passFor } from '../../support/passes.ts'
+
+const ORIGIN = 'https://edge.example'
+const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
+const key = await signatures.signingKey(random(32))
+
+afterEach(() => void vi.useRealTimers())
+
+async function passRequest(network: string, socket?: Uint8Array) {
+  const audience = await audienceOf(hash, ORIGIN, network)
+  const body = await encodePassRequest(
+    makeClientChallenge(Date.now(), random),
+    audience,
+    new Uint8Array(STAMP_BYTES),
+    key,
+    socket,
+  )
+  return { method: 'POST', body }
+}
+
+const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metrics')).body.alerts)
+
+it('ADDRESSES: refuses denied addresses over HTTP and on sockets, but not at /health', () =>
+  deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
+    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
+    expect((await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code).toBe(
+      'forbidden',
+    )
+    expect((await ask('/v1/bootstrap', { from: '192.0.3.9' })).status).toBe(200)
+    expect((await ask('/health', { from: '192.0.2.9' })).status).toBe(200)
+  }))
+
+it('ADDRESSES: an invalid list is named in each answer', () =>
+  deployedWith({ ADDRESSES: '192.0.2.0/40' }, async () => {
+    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(/^ADDRESSES must be/)
+  }))
+
+it('attack: its pattern must solve the hardest stamps, then is blocked, and a pass or the admin token is exempt', () =>
+  administered(
+    async () => {
+      vi.useFakeTimers({ toFake: ['Date'] })
+      const bot = { 'User-Agent': 'bot <!channel> `' }
+      let sent = 0
+      const turn = (from: string, headers = {}) => ask('/v1/turn', { from, headers: { ...bot, ...headers } })
+      const attack = () => codes(() => turn(`198.51.100.${sent++ % 50}`), 100)
+      const difficulty = async (headers: Record<string, string>) =>
+        JSON.parse((await ask('/v1/bootstrap', { from: '192.0.2.1', headers })).text).difficulty
+      const newPass = async (headers: Record<string, string>) =>
+        ask('/v1/passes', { ...(await passRequest('default')), from: '192.0.2.1', headers })
+
+      await attack()
+      expect([await difficulty(bot), await difficulty({})]).toEqual([STAMP_BITS_MAX, 0])
+      expect([(await newPass(bot)).code, (await newPass({})).status]).toEqual(['expired', 200])
+      await expect.poll(alerts).toMatch(/An attack on \/v1\/turn .* agent bot \?\?channel\? \?`/)
+
+      for (let window = 0; window < 3; window++) {
+        vi.setSystemTime(Date.now() + 20_000)
+        await attack()
+      }
+      const tries = await codes(() => turn('192.0.2.2'), 9)
+      expect(tries).toEqual([...Array(8).fill('pass-missing'), 'rate-limited'])
+      expect((await turn('192.0.2.2', { Authorization: `Bearer ${await passFor(newPeer())}` })).status).toBe(
+        200,
+      )
+      expect(
+        (
+          await turn('192.0.2.2', {
+            Authorization: `Bearer ${await passFor(newPeer(), { secret: 'B'.repeat(43).concat('A') })}`,
+          })
+        ).code,
+      ).toBe('rate-limited')
+      expect((await turn('192.0.2.2', ADMIN)).code).toBe('pass-malformed')
+      expect((await turn('192.0.2.2', { 'User-Agent': 'user' })).code).toBe('pass-missing')
+
+      vi.setSystemTime(Date.now() + 600_000)
+      expect([(await turn('192.0.2.2')).code, await difficulty(bot)]).toEqual(['pass-missing', 0])
+    },
+    { ATTACK_SENSITIVITY: 'high' },
+  ))
+
+it('attack: raises the alert also if each request has another pattern', () =>
+  administered(
+    async () => {
+      vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
+      for (let sent = 0; sent < 400; sent++)
+        await ask('/v1/turn', { from: `198.51.100.${sent % 50}`, headers: { 'User-Agent': `${sent}` } })
+      await expect.poll(alerts).toContain('A flood comes with many patterns')
+    },
+    { ATTACK_SENSITIVITY: 'high' },
+  ))
+
+it('CONNECTIONS_MAX: a full network gives no pass, admits peers with one, and opens again when they leave', () =>
+  administered(
+    async () => {
+      vi.useFakeTimers({ toFake: ['Date'] })
+      const newPass = async (network: string) => {
+        vi.setSystemTime(Date.now() + SUM_EVERY_MS)
+        return (await ask(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
+      }
+      const join = async (room: string) => {
+        const member = await RoomSocket.join(room, newPeer(), { network: 'capped' })
+        await member.welcomed()
+        return member
+      }
+      const members = await Promise.all(['a', 'a', 'b', 'c'].map(join))
+      await expect
+        .poll(async () => [await newPass('capped'), await alerts()].join())
+        .toMatch(/^given.*`capped` has 4 of 5/)
+      members.push(await join('c'))
+      await expect.poll(() => newPass('capped')).toBe('edge-busy')
+      expect(await newPass('other')).toBe('given')
+
+      const visitor = joinOf(await peerIdOf(hash, key.publicKey))
+      const { body } = await passRequest(
+        'capped',
+        socketOfRoom('a', await sessionOf(hash, visitor.peer, visitor.session)),
+      )
+      const answer = await upgrade('/v1/rooms/a?network=capped', joinSubprotocols(visitor, toBase64url(body)))
+      expect((await refusedFor(RoomSocket.of(answer))).code).toBe('edge-busy')
+      members.push(await join('d'))
+
+      for (const member of members) member.close()
+      await expect.poll(() => newPass('capped')).toBe('given')
+    },
+    { CONNECTIONS_MAX: 5 },
+  ))
+
+it('CONNECTIONS_MAX: gives no pass if the metrics service does not answer', async () => {
+  const broken = { getByName: () => ({ run: () => Promise.reject(new Error('gone')) }) }
+  const answer = await askWith(
+    { CONNECTIONS_MAX: 5, BOOKKEEPERS: broken },
+    `${ORIGIN}/v1/passes?network=silent`,
+    await passRequest('silent'),
+  )
+  expect(await answer.json()).toMatchObject({
+    error: { code: 'edge-busy', message: expect.stringContaining('cannot count') },
+  })
+})

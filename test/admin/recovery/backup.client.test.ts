@@ -1,0 +1,94 @@
+// `npx waypost backup` and `restore` on a real edge that loses its disk.
+
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { openDocument } from '../../../client/documents/index.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { body, saved, shows } from '../../documents/helpers.ts'
+import { hasMailbox, openMailPeer } from '../../mail/clients.ts'
+import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
+import { openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+const folder = mkdtempSync(join(tmpdir(), 'waypost-backup-'))
+const file = join(folder, 'backup.gz')
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, heard: () => {} })
+})
+afterAll(async () => {
+  await edge?.stop()
+  rmSync(folder, { recursive: true })
+})
+
+const person = (identity: string) => openMailPeer(edge.url, { identity, directory: folder })
+const blacklist = async (init: RequestInit = {}) => {
+  const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+  return (await fetch(`${edge.url}/network/blacklist`, { headers, ...init })).text()
+}
+
+it('restore: brings back mail, documents and the blacklist after the edge lost its disk', {
+  tags: ['slow'],
+}, async () => {
+  const [ada, bob] = [await person('ada'), await person('bob')]
+  await hasMailbox(bob)
+  await bob.waypost.close()
+  await ada.mail.send('before the backup', { to: bob.id })
+  const document = await openDocument(ada.waypost, 'notes')
+  body(document).insert(0, 'a shared text')
+  const link = await document.members.invite('read')
+  await saved(document)
+  await ada.waypost.close()
+  const spammer = peerIdText(new Uint8Array(32).fill(1))
+  await blacklist({
+    method: 'POST',
+    body: JSON.stringify({ network: 'default', id: spammer, reason: 'admin' }),
+  })
+
+  expect((await runCli(['backup', edge.url, file])).output).toMatch(/^Saved \d+ rows of \d+ objects/)
+  expect(statSync(file).mode & 0o077).toBe(0)
+  expect(readFileSync(file).length).toBeGreaterThan(4_096)
+  await edge.kill()
+  for (const name of readdirSync(edge.objects)) rmSync(join(edge.objects, name), { recursive: true })
+  await edge.up()
+  expect(await blacklist()).not.toContain(spammer)
+
+  expect((await runCli(['restore', edge.url, file])).output).toMatch(/^Restored [1-9]\d* objects/)
+  expect((await runCli(['restore', edge.url, file])).output).toMatch(
+    /^Restored 0 objects.*\nSkipped \d+ objects with data/,
+  )
+  expect(await blacklist()).toContain(spammer)
+  await shows(await openDocument(await openClient(edge.url), link), 'a shared text')
+  const back = await person('bob')
+  await expect.poll(() => back.messages()).toEqual(['before the backup'])
+
+  expect((await runCli(['restore', edge.url, file, '--only', 'blacklist'])).output).toContain(
+    'Skipped 1 object with data, in blacklist.',
+  )
+
+  // The mailbox gets the message again, and the client drops it.
+  expect((await runCli(['restore', edge.url, file, '--replace'])).output).not.toContain('Skipped')
+  await (await person('ada')).mail.send('after the restore', { to: bob.id })
+  await expect.poll(() => back.messages()).toEqual(['before the backup', 'after the restore'])
+})
+
+it('restore: refuses a damaged file and a wrong token, and says what is wrong', {
+  tags: ['slow'],
+}, async () => {
+  await runCli(['backup', edge.url, file])
+  const damaged = join(folder, 'damaged.gz')
+  writeFileSync(damaged, readFileSync(file).subarray(0, -10))
+  expect(await runCli(['restore', edge.url, damaged])).toEqual({
+    code: 1,
+    output: expect.stringContaining('Nothing was restored'),
+  })
+  expect((await runCli(['backup', 'http://edge.example', file])).output).toContain('without encryption')
+  const before = readFileSync(file)
+  expect((await runCli(['backup', edge.url, file], { ADMIN_TOKEN: 'wrong' })).output).toContain(
+    'not the ADMIN_TOKEN',
+  )
+  expect(readFileSync(file).equals(before)).toBe(true)
+})

@@ -1,0 +1,20 @@
+// `npx waypost drill` against a real edge, at its full size.
+
+import { expect, it } from 'vitest'
+import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+it('drill: restores 10,000 messages and records identically', {
+  tags: ['slow'],
+  timeout: 600_000,
+}, async () => {
+  const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, heard: () => {} })
+  try {
+    const { code, output } = await runCli(['drill', edge.url])
+    expect(output).toContain('5,000 messages and 5,000 records')
+    expect(output).toMatch(/The drill passed in [\d.]+ s: the restored network is identical/)
+    expect(code).toBe(0)
+  } finally {
+    await edge.stop()
+  }
+})

@@ -1,0 +1,94 @@
+// Backups of tables and values that no class has today, through the routes.
+
+import { runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import type { Page } from '../../../protocol/admin/recovery/pages.ts'
+import { administered, asAdmin } from '../../support/edge/admin.ts'
+import { ask } from '../../support/edge/request.ts'
+
+const { BOOKKEEPERS } = env as unknown as { BOOKKEEPERS: DurableObjectNamespace }
+const VALUE = {
+  bytes: Uint8Array.of(1, 2),
+  map: new Map([[1n, new Set([undefined, Number.NaN])]]),
+  at: new Date(5),
+  Map: [null],
+}
+const ALARM_AT_MS = Date.UTC(2100, 0)
+
+const inside = <T>(name: string, use: (storage: DurableObjectStorage) => T) =>
+  runInDurableObject(BOOKKEEPERS.getByName(`${name}#blacklist`), (_, { storage }) => use(storage))
+const path = (name: string, query = '') =>
+  `/v1/backup/storage?binding=BOOKKEEPERS&name=${name}%23blacklist${query}`
+const put = async (name: string, content: unknown, query: string) => {
+  const { body } = await asAdmin('PUT', path(name, query), content)
+  return body.outcome ?? body.error.message
+}
+
+async function read(name: string) {
+  const contents: Page['content'][] = []
+  for (let query = ''; ; ) {
+    const { content, next } = (await asAdmin('GET', path(name, query))).body as unknown as Page
+    contents.push(content)
+    if (next === null) return contents
+    query = `&cursor=${encodeURIComponent(next)}`
+  }
+}
+
+function fill(storage: DurableObjectStorage): Promise<void> {
+  const { sql, kv } = storage
+  sql.exec(`CREATE TABLE "odd ""name" (a, b); CREATE INDEX by_b ON "odd ""name" (b);
+    CREATE TABLE keyed (x BLOB, y TEXT, z BLOB, PRIMARY KEY (y, x)) WITHOUT ROWID`)
+  for (let row = 0; row < 40; row++) {
+    sql.exec('INSERT INTO "odd ""name" VALUES (?, ?)', row % 2 ? null : 1.5, `"\n${row % 3}`)
+    sql.exec('INSERT INTO keyed VALUES (?, ?, randomblob(100000))', Uint8Array.of(row).buffer, `${row % 2}`)
+    kv.put(`key ${row}`, VALUE)
+  }
+  return storage.setAlarm(ALARM_AT_MS)
+}
+
+it('backup: copies unknown tables, indexes, values and the alarm over several pages, and only the last page takes effect', () =>
+  administered(async () => {
+    await inside('n/source', fill)
+    const pages = await read('n/source')
+    expect(pages.map(({ rows, entries }) => rows.length + entries.length)).toEqual([32, 88])
+    await inside('n/copy', ({ kv }) => kv.put('newer', 1))
+    expect(await put('n/copy', pages[0], '&restore=a')).toBe('kept')
+    expect(await put('n/copy', pages[0], '&restore=b&replace=true')).toBe('staged')
+    expect(await put('n/copy', pages[1], '&restore=c&replace=true&page=1&last=true')).toMatch(
+      /page 0 is missing/,
+    )
+    expect(
+      await put('n/copy', { rows: [['none', 1]], entries: [] }, '&restore=b&replace=true&page=1&last=true'),
+    ).toMatch(/no such table/)
+    expect(await read('n/copy')).toMatchObject([{ schema: [], entries: [['newer', 1]] }])
+
+    expect(await put('n/copy', pages[1], '&restore=b&replace=true&page=1&last=true')).toBe('restored')
+    expect(JSON.stringify(await read('n/copy')) === JSON.stringify(pages)).toBe(true)
+    expect(
+      await inside('n/copy', (storage) => Promise.all([storage.kv.get('key 7'), storage.getAlarm()])),
+    ).toEqual([VALUE, ALARM_AT_MS])
+  }))
+
+it('backup: pages have another version after a write to a table or a key, and the same after a read', () =>
+  administered(async () => {
+    const version = async () => (await asAdmin('GET', path('n/changing'))).body.version
+    await inside('n/changing', ({ sql }) => void sql.exec('CREATE TABLE any (a)'))
+    const versions = [await version(), await version()]
+    await inside('n/changing', ({ sql }) => void sql.exec('INSERT INTO any VALUES (1)'))
+    versions.push(await version())
+    await inside('n/changing', ({ kv }) => kv.put('key', 1))
+    versions.push(await version())
+    expect(versions.map((each) => versions.indexOf(each))).toEqual([0, 0, 2, 3])
+  }))
+
+it('backup routes: need the admin token, and refuse other bindings and the erasing of real networks', () =>
+  administered(async () => {
+    for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
+      expect((await ask(path('n/source'), { method })).status).toBe(401)
+    expect((await ask('/v1/backup/objects')).status).toBe(401)
+    for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor'])
+      expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(400)
+    expect((await asAdmin('GET', path('n/source', '&cursor=nonsense'))).status).toBe(400)
+    expect((await asAdmin('DELETE', path('n/source'))).body.error.message).toMatch(/only objects of a drill/)
+  }))

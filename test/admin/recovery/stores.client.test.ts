@@ -1,0 +1,54 @@
+// An object enters the backup catalog only if its class reports its first write (durable-objects/core/storage-events.ts). This test uses
+// every store of BACKED_UP as an application would, so it fails if a class forgets that.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { WebsocketProvider } from 'y-websocket'
+import { Doc } from 'yjs'
+import { openAgreement } from '../../../client/agreement/index.ts'
+import { openDht } from '../../../client/dht/index.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+import { BACKED_UP } from '../../../protocol/admin/recovery/limits.ts'
+import { type StoredObject, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { hasMailbox, openMailPeer } from '../../mail/clients.ts'
+import { ADMIN_TOKEN } from '../../support/cli.ts'
+import { openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+it('catalog: lists an object of every backed-up store after its first write, and none that was only read', async () => {
+  const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
+  onTestFinished(() => edge.stop())
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-stores-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+  const listed = async () => {
+    const answer = await fetch(`${edge.url}/v1/backup/objects`, { headers })
+    const { objects } = (await answer.json()) as { objects: StoredObject[] }
+    return [...new Set(objects.map(storeOf))].sort()
+  }
+
+  const ada = await openClient(edge.url)
+  const room = await ada.join('hall')
+  const doc = new Doc()
+  const url = `ws://127.0.0.1:${edge.port}/compat/y-websocket`
+  const provider = new WebsocketProvider(url, 'notes', doc, { disableBc: true })
+  onTestFinished(() => {
+    provider.destroy()
+    doc.destroy()
+  })
+  await new Promise((resolve) => provider.once('sync', resolve))
+  await fetch(`${edge.url}/network/blacklist`, { headers })
+  expect(await listed()).toEqual([])
+
+  doc.getText().insert(0, 'text')
+  await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
+  await openDocument(ada, 'notes')
+  await (await openDht(ada)).put(Uint8Array.of(1))
+  await openAgreement(room, { members: [ada.id] })
+  const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })
+  await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
+  await expect.poll(listed).toEqual(BACKED_UP.toSorted())
+})

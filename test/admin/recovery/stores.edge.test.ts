@@ -1,0 +1,34 @@
+// Each class and each Bookkeeper service must be backed up, or left out for a reason. stores.client.test.ts checks that the backed-up
+// ones really appear in a backup.
+
+import { expect, it } from 'vitest'
+import { CORE } from '../../../durable-objects/core/bookkeeper.ts'
+import * as objectFeatures from '../../../durable-objects/features.ts'
+import { BACKED_UP } from '../../../protocol/admin/recovery/limits.ts'
+import { withCore } from '../../../workers/core/index.ts'
+import * as features from '../../../workers/features.ts'
+
+const LEFT_OUT = {
+  'its services are listed one by one': ['BOOKKEEPERS'],
+  'it stores only the state of open sockets': [
+    'PEERJS_SHARDS',
+    'ROOMS',
+    'TOPIC_RELAYS',
+    'TRACKERS',
+    'TUNNEL_INBOXES',
+    'Y_WEBRTC_HUBS',
+    'hops',
+  ],
+  'it describes the running deployment': ['budget', 'catalog', 'drain', 'metrics'],
+  'a restore must not overwrite it': ['audit'],
+}
+
+it('backups: every class and service is in BACKED_UP, or is left out on purpose', () => {
+  const classes = withCore(features).flatMap(({ objects = {} }) => Object.keys(objects))
+  const services = [CORE, ...Object.values(objectFeatures)].flatMap(({ services = {} }) =>
+    Object.keys(services),
+  )
+  const leftOut = Object.values(LEFT_OUT).flat()
+  const backedUp = [...classes, ...services].filter((store) => !leftOut.includes(store))
+  expect(backedUp.sort()).toEqual(BACKED_UP.toSorted())
+})

@@ -1,0 +1,11 @@
+// The unmodified PeerJS client in two Chromium pages, against a real edge. The long run has eight pages.
+
+import { it } from 'vitest'
+import { pagesRun } from '../../support/compat/pages.ts'
+import { app } from './library.ts'
+
+it('PeerJS clients: exchange data and video, also after a page and the edge are killed', {
+  tags: ['slow'],
+}, async () => {
+  await pagesRun(app, 2)
+})

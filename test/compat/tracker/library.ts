@@ -1,0 +1,66 @@
+// The WebTorrent tracker for the shared tests and the benchmark: its frames, its test applications, and its own server.
+
+import { execSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { root } from '../../../scripts/paths.ts'
+import type { CompatApp } from '../../support/compat/pages.ts'
+import type { CompatWire } from '../../support/compat/wire.ts'
+
+export const TRACKER_SERVER = 'test/compat/tracker/webtorrent/server.mjs'
+
+const id = (name: string) => name.padEnd(20, '-')
+const announce = (client: string, group: string, more = {}) => ({
+  action: 'announce',
+  info_hash: id(group),
+  peer_id: id(client),
+  ...more,
+})
+const offers = (sdp: string) => ({
+  numwant: 1,
+  offers: [{ offer_id: id('offer'), offer: { type: 'offer', sdp } }],
+})
+const answer = (to: string, sdp: string) => ({
+  to_peer_id: id(to),
+  offer_id: id('offer'),
+  answer: { type: 'answer', sdp },
+})
+
+export const wire: CompatWire = {
+  name: 'tracker',
+  path: () => '/compat/tracker',
+  greeting: (client, group) => JSON.stringify(announce(client, group)),
+  message: (from, to, group, text) => JSON.stringify(announce(from, group, answer(to, text))),
+  echo: (client, text) =>
+    [announce(client, `e${client}`), announce(client, `e${client}`, answer(client, text))].map((frame) =>
+      JSON.stringify(frame),
+    ),
+  samples: [
+    announce('mallory', 'honest', { left: 0, ...offers('v=0') }),
+    announce('bob', 'honest', { event: 'stopped' }),
+    announce('bob', 'honest', { event: 'started' }),
+    { action: 'scrape', info_hash: [id('honest')] },
+  ],
+}
+
+/** In a swarm of two, the offer of an announce reaches the other member. */
+export const announcingWire: CompatWire = {
+  ...wire,
+  message: (from, _to, group, text) => JSON.stringify(announce(from, group, offers(text))),
+}
+
+/** With several objects, the pages of one swarm are spread over them. */
+const edge = { vars: { TRACKER_SHARDS: 4 } }
+
+export const trystero: CompatApp = { module: 'test/compat/tracker/trystero-app.ts', edge }
+export const webtorrent: CompatApp = {
+  module: 'test/compat/tracker/webtorrent/app.mjs',
+  edge,
+  isBroadcast: true,
+}
+
+export function installWebtorrent(): void {
+  const cwd = join(root, 'test', 'compat', 'tracker', 'webtorrent')
+  if (!existsSync(join(cwd, 'node_modules')))
+    execSync('npm ci --ignore-scripts --no-audit --no-fund', { cwd })
+}

@@ -1,0 +1,17 @@
+// The long runs of the tracker: eight pages of Trystero and of WebTorrent, 20,000 hostile frames, and slow readers.
+
+import { compatRuns } from '../../support/compat/long-runs.ts'
+import { pagesRun } from '../../support/compat/pages.ts'
+import type { LongRuns } from '../../support/long-run.ts'
+import { installWebtorrent, trystero, webtorrent, wire } from './library.ts'
+
+export const runs: LongRuns = {
+  ...compatRuns(wire, trystero),
+  webtorrent: {
+    size: 8,
+    run(count) {
+      installWebtorrent()
+      return pagesRun(webtorrent, count)
+    },
+  },
+}

@@ -1,0 +1,159 @@
+// The WebTorrent tracker with raw sockets: offers, counts, hibernation, limits and hostile frames.
+
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import {
+  TRACKER_LIMITS,
+  TRACKER_RECEIVERS_MAX,
+  TRACKER_SWARMS_MAX,
+  TRACKER_WARM_UP,
+} from '../../../protocol/compat/tracker/limits.ts'
+import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { shardOf } from '../../../protocol/core/names.ts'
+import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/rate-limit/gateway-limits.ts'
+import { deployedWith } from '../../core/rooms.edge.ts'
+import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
+import { jsonClient } from '../../support/edge/json-client.ts'
+
+const { TRACKERS } = env as unknown as { TRACKERS: DurableObjectNamespace }
+const id = (name: string) => name.padEnd(20, '\xff')
+const announce = (name: string, more = {}) => ({
+  action: 'announce',
+  info_hash: id('swarm'),
+  peer_id: id(name),
+  ...more,
+})
+const OFFER = { offer_id: id('offer'), offer: { type: 'offer', sdp: 'o' } }
+const ANSWER = { offer_id: id('offer'), answer: { type: 'answer', sdp: 'a' } }
+
+async function member(network: string, name: string, more = {}) {
+  const client = await jsonClient(`/compat/tracker?network=${network}`)
+  client.send(announce(name, more))
+  expect(await client.next()).toHaveProperty('interval')
+  return client
+}
+
+it('tracker: after hibernation, offers go to each member in rotation, and answers come back', async () => {
+  const [bob, carol] = [await member('relay', 'bob'), await member('relay', 'carol')]
+  await evictDurableObject(TRACKERS.getByName('relay/0'))
+  const alice = await member('relay', 'alice', { offers: [OFFER] })
+  alice.send(announce('alice', { offers: [OFFER] }))
+  expect(await alice.next()).toMatchObject({ complete: 0, incomplete: 3 })
+  for (const other of [bob, carol]) expect(await other.next()).toEqual(announce('alice', OFFER))
+  bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
+  expect(await alice.next()).toEqual(announce('bob', ANSWER))
+})
+
+it('tracker: only a new member gets the short interval', async () => {
+  const client = await jsonClient('/compat/tracker?network=interval')
+  for (let i = 1; i <= TRACKER_WARM_UP.announces; i++) {
+    client.send(announce('new'))
+    expect(await client.next()).toHaveProperty('interval', i < TRACKER_WARM_UP.announces ? 10 : 30)
+  }
+})
+
+it('tracker: a scrape counts no member that stopped or closed its socket', async () => {
+  const seeder = await member('counts', 'seeder', { left: 0 })
+  const [stopped, closed] = [await member('counts', 'stopped'), await member('counts', 'closed')]
+  stopped.send(announce('stopped', { event: 'stopped' }))
+  closed.socket.close(1000)
+  await Promise.all([stopped.next(), closed.closeReason])
+  seeder.send({ action: 'scrape', info_hash: id('swarm') })
+  expect(await seeder.next()).toMatchObject({ files: { [id('swarm')]: { complete: 1, incomplete: 0 } } })
+  seeder.send({ action: 'scrape' })
+  expect(await seeder.next()).toEqual({ action: 'scrape', files: {} })
+})
+
+it('tracker: hostile frames reach no member, and a malformed one closes only its own socket', async () => {
+  const [bob, mallory] = [await member('hostile', 'bob'), await member('hostile', 'mallory')]
+  for (const wrong of [null, 1, 'text', [null], [{ ...OFFER, offer: 1 }], { length: 1e9 }])
+    for (const field of ['offers', 'answer', 'info_hash', 'peer_id'])
+      mallory.send(announce('mallory', { to_peer_id: id('bob'), [field]: wrong }))
+  mallory.send(announce('mallory', { offers: [{ ...OFFER, offer_id: 'x'.repeat(200) }] }))
+  mallory.send(announce('bob', { event: 'stopped' }))
+  mallory.socket.send('{')
+  expect(await mallory.closeReason).toBe('malformed')
+  await member('hostile', 'alice', { offers: [OFFER] })
+  expect(await bob.next()).toEqual(announce('alice', OFFER))
+})
+
+it('tracker: a member still gets its answers after older sockets copy its peer id', async () => {
+  const copies = await Promise.all(
+    Array.from({ length: TRACKER_RECEIVERS_MAX }, () => member('copy', 'mallory')),
+  )
+  const [alice, bob] = [await member('copy', 'alice'), await member('copy', 'bob')]
+  for (const client of [...copies, alice]) {
+    client.send(announce('alice'))
+    await client.next()
+  }
+  bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
+  bob.send({ action: 'scrape' })
+  await bob.next()
+  alice.send({ action: 'scrape' })
+  expect(await alice.next()).toEqual(announce('bob', ANSWER))
+})
+
+it('tracker: limits the swarms of a socket, also after hibernation', async () => {
+  const client = await member('many', 'many')
+  const join = (i: number) => client.send(announce('€', { info_hash: id(`€${i}`) }))
+  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) join(i)
+  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) expect(await client.next()).toHaveProperty('interval')
+  await evictDurableObject(TRACKERS.getByName('many/0'))
+  join(0)
+  expect(await client.next()).toHaveProperty('failure reason')
+})
+
+it('tracker: limits the open sockets of an address, and counts no silent socket', async () => {
+  async function statusFor(address: string) {
+    const url = new URL('https://edge.example')
+    setSocketCaller(url, { address })
+    const answer = await TRACKERS.getByName('address/0').fetch(url, { headers: { Upgrade: 'websocket' } })
+    answer.webSocket?.accept()
+    return answer.status
+  }
+  for (let i = 0; i < ADDRESS_CONNECTIONS_MAX; i++) expect(await statusFor('one')).toBe(101)
+  expect([await statusFor('one'), await statusFor('another')]).toEqual([503, 101])
+  expect(await later(TRACKER_LIMITS.silenceMs + 1_000, () => statusFor('one'))).toBe(101)
+})
+
+it('tracker: a swarm spans several objects, also after all of them have hibernated', () =>
+  deployedWith({ TRACKER_SHARDS: 3 }, async () => {
+    const objects = [0, 1, 2].map((at) => TRACKERS.getByName(`wide/${at}`))
+    const socketCounts = () =>
+      Promise.all(objects.map((each) => runInDurableObject(each, (_, ctx) => ctx.getWebSockets().length)))
+    const members = [await member('wide', 'm0'), await member('wide', 'm1')]
+    while ((await socketCounts()).includes(0)) members.push(await member('wide', `m${members.length}`))
+    for (const each of objects) await evictDurableObject(each)
+
+    const alice = await member('wide', 'alice')
+    for (const _ of members) {
+      alice.send(announce('alice', { offers: [OFFER] }))
+      expect(await alice.next()).toMatchObject({ incomplete: members.length + 1 })
+    }
+    for (const [at, other] of members.entries()) {
+      expect(await other.next()).toEqual(announce('alice', OFFER))
+      other.send(announce(`m${at}`, { ...ANSWER, to_peer_id: id('alice') }))
+      expect(await alice.next()).toEqual(announce(`m${at}`, ANSWER))
+      other.socket.close(1000)
+    }
+    const other = ['a', 'b', 'c'].map(id).find((hash) => shardOf(hash, 3) !== shardOf(id('swarm'), 3)) ?? ''
+    alice.send(announce('alice', { info_hash: other, left: 0 }))
+    await alice.next()
+    const scrape = () => {
+      alice.send({ action: 'scrape', info_hash: [id('swarm'), other] })
+      return alice.next()
+    }
+    await expect
+      .poll(scrape)
+      .toMatchObject({ files: { [id('swarm')]: { incomplete: 1 }, [other]: { complete: 1 } } })
+  }))
+
+testCompatRules({
+  name: 'tracker',
+  pattern: '/compat/tracker',
+  path: () => '/compat/tracker?',
+  room: 'compat/tracker',
+  frame: '{}',
+  malformed: '{',
+})

@@ -1,0 +1,11 @@
+// The unmodified torrent strategy of Trystero in two Chromium pages, against a real edge. The long run has eight pages.
+
+import { it } from 'vitest'
+import { pagesRun } from '../../support/compat/pages.ts'
+import { trystero } from './library.ts'
+
+it('Trystero clients: exchange data, also after a page and the edge are killed', {
+  tags: ['slow'],
+}, async () => {
+  await pagesRun(trystero, 2)
+})

@@ -1,0 +1,21 @@
+// The answers of the Delegated Routing API, compared with the OpenAPI document.
+
+import { describe, expect, it } from 'vitest'
+import { fetchDescribed } from '../../support/edge/openapi-response.ts'
+
+describe('Delegated Routing API', () => {
+  const CID = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
+
+  it.each([
+    `/routing/v1/providers/${CID}`,
+    `/routing/v1/dht/closest/peers/${CID}`,
+    `/routing/v1/peers/${CID}`,
+    '/routing/v1/providers/none',
+    '/routing/v1/ipns/none',
+  ])('Delegated Routing API: answers %s as documented, as JSON and as NDJSON', async (path) => {
+    for (const Accept of ['application/json', 'application/x-ndjson']) {
+      const { status } = await fetchDescribed(`https://edge.example${path}`, { headers: { Accept } })
+      expect(status).toBe(path.endsWith('none') ? 422 : 200)
+    }
+  })
+})

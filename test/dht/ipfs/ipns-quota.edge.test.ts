@@ -1,0 +1,38 @@
+// IPNS records need no pass, so an attacker can publish many names.
+
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import { createIPNSRecord, marshalIPNSRecord } from 'ipns'
+import { expect, it } from 'vitest'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
+import { SHARD_NOBODY_SHARES } from '../../../protocol/dht/shard/limits.ts'
+import { rootOf } from '../../../protocol/dht/shard-name.ts'
+import { ask, newAddress } from '../../core/gate-requests.edge.ts'
+import { deployedWith } from '../../core/rooms.edge.ts'
+import { cidText, randomBytes, suite } from '../http.edge.ts'
+
+/** All these names belong to one shard. Returns a function that publishes the name. */
+async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
+  const key = await generateKeyPair('Ed25519')
+  const name = key.publicKey.toCID()
+  if (rootOf(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') return newName()
+  return async (from, sequence = 1n) => {
+    const record = await createIPNSRecord(key, `/ipfs/${cidText(randomBytes(32))}`, sequence, 600_000)
+    const headers = { 'Content-Type': 'application/vnd.ipfs.ipns-record' }
+    const init = { method: 'PUT', headers, body: marshalIPNSRecord(record) as never, from }
+    return (await ask(`/routing/v1/ipns/${name}?network=ipns-quota`, init)).status
+  }
+}
+
+it(
+  'IPNS quota: an attacker fills only that of its address, and each name counts once',
+  () =>
+    deployedWith({ DHT_PEER_RECORDS: 1, DHT_ADDRESS_RECORDS: 2 }, async () => {
+      const [attacker, victim] = [newAddress(), newAddress()]
+      const statuses: number[] = []
+      for (let n = 0; n < SHARD_NOBODY_SHARES; n++) statuses.push(await (await newName())(attacker))
+      const publish = await newName()
+      for (const sequence of [1n, 2n, 3n]) expect(await publish(victim, sequence)).toBe(200)
+      expect(statuses).toEqual([200, 200, ...Array(SHARD_NOBODY_SHARES - 2).fill(507)])
+    }),
+  60_000,
+)

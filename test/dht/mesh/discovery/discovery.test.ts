@@ -1,0 +1,202 @@
+// Nodes of the mesh find each other. A few are in one room, and many are in neighbourhoods. Each has links with its
+// nearest nodes and with a node of each bucket, and no more links than a browser should have.
+
+import { describe, expect, it } from 'vitest'
+import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
+import { isReservedName, isRoomName } from '../../../../protocol/core/names.ts'
+import {
+  DISCOVERY_KEEPERS,
+  DISCOVERY_LONELY_MS,
+  DISCOVERY_NEAREST,
+  DISCOVERY_RESIDENTS_MAX,
+  DISCOVERY_SPREAD_MS,
+} from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import { bucketRoom, neighbourhoodRoom } from '../../../../protocol/dht/mesh/discovery/room-names.ts'
+import { compareDistance, sharedBits } from '../../../../protocol/dht/shard-name.ts'
+import { emptyOf, MESH, MeetingWorld, type Node } from './simulation.ts'
+
+const nearestOf = (node: Node, world: MeetingWorld) =>
+  [...world.nodes.values()]
+    .filter((other) => other !== node)
+    .sort((a, b) => compareDistance(a.place, b.place, node.place))
+
+const placed = (first: number, second = 0) => {
+  const place = new Uint8Array(32).fill(0x55)
+  place[0] = first
+  place[1] = second
+  return place
+}
+
+describe('mesh rooms', () => {
+  it('mesh rooms: have names that applications cannot use, and that the edge accepts', () => {
+    for (const bits of ['', '0', '1'.repeat(16)]) {
+      expect(isReservedName(neighbourhoodRoom(bits))).toBe(true)
+      expect(isRoomName(neighbourhoodRoom(bits))).toBe(true)
+    }
+    expect(new Set(['', '0', '00', '1'].map(neighbourhoodRoom)).size).toBe(4)
+    expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
+  })
+
+  it('mesh rooms: the room of a bucket begins like our node id, and differs in one bit', () => {
+    expect(bucketRoom(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
+    expect(bucketRoom(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
+  })
+})
+
+describe('a few mesh nodes', () => {
+  it('few mesh nodes: are in one room, and have links with their nearest nodes', () => {
+    const world = new MeetingWorld(1, 0)
+    const nodes = Array.from({ length: 12 }, () => world.arrives())
+    world.runs(60_000)
+    expect(world.residents('')).toBe(12)
+    for (const node of nodes) {
+      expect(node.entries).toBe(1)
+      const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
+      expect(near.every((other) => node.linked.has(other))).toBe(true)
+    }
+  })
+
+  it('few mesh nodes: if a link cannot be made, try another node, and avoid the first one for a while', () => {
+    const world = new MeetingWorld(2, 0)
+    const [one] = Array.from({ length: 3 }, (_, i) => world.arrives(placed(i))) as [Node]
+    const asked: string[] = []
+    world.runs(10_000)
+    const receive = one.meeting.receive.bind(one.meeting)
+    one.meeting.receive = (input, nowMs) => {
+      const effects = receive(input, nowMs)
+      for (const effect of effects) if (effect.kind === 'connect') asked.push(effect.peer)
+      return effects
+    }
+    // This node does not exist, so it never answers.
+    const ghost = { peer: 'ghost', node: placed(0, 1), isKeeper: false }
+    world.gives(one, { kind: 'seen', room: '', member: ghost })
+    world.runs(DEFAULTS.connectTimeoutMs + DEFAULTS.retryMs)
+    expect(asked).toEqual(['ghost'])
+    world.runs(DEFAULTS.retryMs + 5_000)
+    expect(asked).toEqual(['ghost', 'ghost'])
+  })
+
+  it('few mesh nodes: a newcomer asks for links first', () => {
+    const world = new MeetingWorld(3, 0)
+    const one = world.arrives()
+    world.runs(1_000)
+    const other = world.arrives()
+    world.runs(1_000)
+    expect([one.making.size, other.making.size]).toEqual([0, 1])
+  })
+})
+
+describe('many mesh nodes', () => {
+  const PEERS = 300
+  const world = new MeetingWorld(4)
+  for (let i = 0; i < PEERS; i++) {
+    world.arrives()
+    if (i % 10 === 0) world.runs(1_000)
+  }
+  world.runs(120_000)
+  const nodes = [...world.nodes.values()]
+
+  it('many mesh nodes: live in neighbourhoods of limited size, each node in its own', () => {
+    for (const { meeting, place } of nodes) {
+      const { neighbourhood: home } = meeting
+      expect(home).toBeDefined()
+      expect(sharedBits(place, placeOf(home as string))).toBeGreaterThanOrEqual(home?.length as number)
+      expect(world.residents(home as string)).toBeLessThanOrEqual(DISCOVERY_RESIDENTS_MAX)
+    }
+    const depths = nodes.map(({ meeting }) => meeting.neighbourhood?.length ?? 0)
+    expect(Math.min(...depths)).toBeGreaterThanOrEqual(1)
+    expect(Math.max(...depths)).toBeLessThanOrEqual(3)
+  })
+
+  it('many mesh nodes: a few keepers stay in each room that was split, to show newcomers the way', () => {
+    const keepers = nodes.filter(({ rooms }) => rooms.get('')?.isKeeper).length
+    expect(keepers).toBeGreaterThanOrEqual(1)
+    expect(keepers).toBeLessThanOrEqual(2 * DISCOVERY_KEEPERS)
+    const late = world.arrives()
+    world.runs(5_000)
+    expect(late.meeting.neighbourhood?.length).toBeGreaterThanOrEqual(1)
+  })
+
+  it('many mesh nodes: have links with most of their nearest nodes, and into nearly every bucket', () => {
+    const shares = nodes.map((node) => {
+      const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
+      return near.filter((other) => node.linked.has(other)).length / DISCOVERY_NEAREST
+    })
+    // One pair in five cannot connect.
+    expect(shares.reduce((a, b) => a + b) / shares.length).toBeGreaterThan(0.7)
+    const empty = nodes.map((node) => emptyOf(node).length)
+    expect(empty.reduce((a, b) => a + b) / nodes.length).toBeLessThan(0.3)
+  })
+
+  it('many mesh nodes: are in three rooms at most, and have a limited number of links', () => {
+    expect(Math.max(...nodes.map(({ roomsMost }) => roomsMost))).toBeLessThanOrEqual(3)
+    expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(DEFAULTS.linksMax + 8)
+    const links = nodes.map(({ linked }) => linked.size)
+    expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
+    // After a while, each node is in its own room only. A few are also in a room that they keep.
+    expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
+    const entries = nodes.map((node) => node.entries)
+    expect(entries.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
+  })
+
+  it('many mesh nodes: find each other again after most have left', () => {
+    for (const node of nodes) if (nodes.indexOf(node) % 30 !== 0) world.goes(node)
+    world.runs(4 * DISCOVERY_LONELY_MS + DISCOVERY_SPREAD_MS)
+    for (const node of world.nodes.values()) expect(node.linked.size).toBeGreaterThan(0)
+    const homes = new Set([...world.nodes.values()].map(({ meeting }) => meeting.neighbourhood))
+    expect(homes.size).toBeLessThanOrEqual(4)
+  })
+})
+
+describe('mesh links and the application', () => {
+  it('mesh links: are closed if the application needs the connections, those to the nearest nodes last', () => {
+    const world = new MeetingWorld(5, 0)
+    const one = world.arrives()
+    for (let i = 0; i < 12; i++) world.arrives()
+    world.runs(30_000)
+    const ours = [...one.linked.keys()]
+    for (let i = 0; i < DEFAULTS.linksMax; i++) {
+      const friend = world.arrives()
+      one.met.add(friend)
+      world.links(one, friend)
+    }
+    world.runs(120_000)
+    expect([...one.met].every((friend) => one.linked.has(friend))).toBe(true)
+    const left = ours.filter((other) => one.linked.has(other))
+    expect(left.length).toBeLessThan(ours.length)
+    expect(left.length).toBeLessThanOrEqual(DISCOVERY_NEAREST)
+  })
+
+  it('mesh links: stay open while the application uses them', () => {
+    const world = new MeetingWorld(6, 0)
+    const [one, other] = [world.arrives(), world.arrives()] as [Node, Node]
+    world.runs(10_000)
+    one.met.add(other)
+    world.pools(one, { kind: 'release', holder: MESH, peer: other.name, avoid: true })
+    expect(one.linked.has(other)).toBe(true)
+    world.pools(other, { kind: 'release', holder: MESH, peer: one.name, avoid: true })
+    expect(one.linked.has(other)).toBe(false)
+  })
+})
+
+describe('mesh rooms that refuse a node', () => {
+  it('mesh rooms: are tried again after a while, and if one is full, the node takes the next bit at once', () => {
+    const world = new MeetingWorld(7)
+    const one = world.arrives(placed(0))
+    world.gives(one, { kind: 'ended', room: '', isFull: true })
+    expect([...one.rooms.keys()]).toContain('0')
+    world.runs(1_000)
+    expect(one.meeting.neighbourhood).toBe('0')
+    world.gives(one, { kind: 'ended', room: '0', isFull: false })
+    expect(one.meeting.neighbourhood).toBeUndefined()
+    world.runs(60_000)
+    expect(one.meeting.neighbourhood).toBe('')
+  })
+})
+
+function placeOf(bits: string): Uint8Array {
+  const place = new Uint8Array(32)
+  for (let at = 0; at < bits.length; at++)
+    if (bits[at] === '1') place[at >>> 3] = (place[at >>> 3] as number) | (0x80 >>> (at & 7))
+  return place
+}

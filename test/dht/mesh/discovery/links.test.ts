@@ -1,0 +1,81 @@
+// Which links a discovery machine makes, and which ones it closes.
+
+import { describe, expect, it } from 'vitest'
+import {
+  DISCOVERY_KEEPERS,
+  DISCOVERY_MEMBERS_MAX,
+  DISCOVERY_NEAREST,
+  DISCOVERY_NEWCOMER_MS,
+} from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import { Alone, among, asked, enter, moved, names, placed, say } from './single-machine.ts'
+
+describe('discovery: making links', () => {
+  it('discovery: makes no link at the limit of connections', () => {
+    expect(asked(among(0, 3, 0, true).came)).toBeGreaterThan(0)
+    expect(asked(among(0, 3, 0, false).came)).toBe(0)
+  })
+
+  it('discovery: asks the next nearest node if a link to one of the nearest fails', () => {
+    const { one, came } = among(0, DISCOVERY_NEAREST + 1)
+    expect(asked(came)).toBe(DISCOVERY_NEAREST)
+    const last = { kind: 'connect', room: '', peer: `peer ${DISCOVERY_NEAREST}` }
+    expect(one.fails('peer 0')).toEqual([last])
+  })
+
+  it('discovery: after entering a room, asks the four nearest nodes, and later a newcomer that does not ask itself', () => {
+    const one = new Alone(placed(0))
+    const came = one.comesInto('', DISCOVERY_NEAREST + 1, 0, (i) => placed(0x80, 9 - i))
+    expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
+    for (const peer of names(came)) expect(one.tell({ kind: 'linked', peer, node: placed(0x80) })).toEqual([])
+    expect(names(one.tell({ kind: 'unlinked', peer: 'peer 4' }))).toEqual(['peer 4'])
+    const nearer = { peer: 'nearer', node: placed(0x80, 1), isKeeper: false }
+    one.nowMs++
+    one.tell({ kind: 'seen', room: '', member: nearer })
+    one.nowMs += DISCOVERY_NEWCOMER_MS - 1
+    expect(one.tell({ kind: 'seen', room: '', member: nearer })).toEqual([])
+    expect(names(one.wakes(1))).toEqual(['nearer'])
+  })
+
+  it('discovery: makes links with residents only, and looks at a limited number of members', () => {
+    const askedBehind = (visitors: number) => {
+      const one = new Alone(placed(0))
+      one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+      return asked(
+        one.comesInto('0', visitors + 1, 0, (i) => (i < visitors ? placed(0x80, i) : placed(0, 0, 1))),
+      )
+    }
+    expect([3, DISCOVERY_MEMBERS_MAX - 1, DISCOVERY_MEMBERS_MAX].map(askedBehind)).toEqual([1, 1, 0])
+    // Changes of the members that it looks at are still used.
+    const one = new Alone(placed(0))
+    one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+    one.comesInto('0', DISCOVERY_MEMBERS_MAX, 0, (i) => (i > 0 ? placed(0x80, i) : placed(0, 0, 1)))
+    const keeper = { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: true }
+    one.nowMs++
+    expect(moved(one.tell({ kind: 'seen', room: '0', member: keeper }))).toEqual([
+      say('0', true),
+      enter('00'),
+    ])
+  })
+
+  it('discovery: gives up a link in the fullest bucket, but keeps its nearest nodes', () => {
+    const one = new Alone(placed(0))
+    const far = { 'alone there': 0x40, 'one of two': 0x80, 'the other': 0x81 }
+    for (const [peer, first] of Object.entries(far)) one.tell({ kind: 'linked', peer, node: placed(first) })
+    for (let i = 0; i < DISCOVERY_NEAREST; i++)
+      one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, 0, i + 1) })
+    const peers = [...Object.keys(far), 'near 0']
+    for (const peer of ['one of two', 'the other', 'alone there']) {
+      expect(one.meeting.leastUseful(peers)).toBe(peer)
+      peers.splice(peers.indexOf(peer), 1)
+    }
+    expect(one.meeting.leastUseful(peers)).toBeUndefined()
+  })
+
+  it('discovery: gives up a link that another node began before one that it chose', () => {
+    const { one } = among(0, 1)
+    for (let i = 0; i < DISCOVERY_NEAREST; i++)
+      one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, i + 1) })
+    for (const peer of ['peer 0', 'came']) one.tell({ kind: 'linked', peer, node: placed(0x80) })
+    expect(one.meeting.leastUseful(['peer 0', 'came'])).toBe('came')
+  })
+})

@@ -1,0 +1,221 @@
+// Simulates rooms and links for many discovery machines and their pools, without an edge or a network. It records the rooms and links
+// of each node, and how often it entered a room.
+
+import { ConnectionManager } from '../../../../protocol/connections/manager/machine.ts'
+import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
+import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
+import { FEATURE_LINKS_MAX } from '../../../../protocol/core/negotiation/limits.ts'
+import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
+import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../../protocol/dht/mesh/discovery/types.ts'
+import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
+import { fnv1a, Random } from '../../../sim/random.ts'
+
+export const MESH = 'mesh'
+const LINK_MS = 1_500
+const ENTER_MS = 100
+const REFRESH_MS = 30_000
+const TICK_MS = 500
+
+export class Node {
+  readonly name: string
+  readonly place: Uint8Array
+  readonly meeting: DiscoveryMachine
+  readonly pool: ConnectionManager
+  readonly rooms = new Map<Bits, { isKeeper: boolean }>()
+  readonly linked = new Map<Node, number>()
+  readonly making = new Set<Node>()
+  /** The highest number of rooms at one time, and the number of rooms that it entered. */
+  roomsMost = 0
+  entries = 0
+  linksMost = 0
+  /** Nodes that its application is connected to. */
+  readonly met = new Set<Node>()
+
+  constructor(name: string, place: Uint8Array, random: () => number, nowMs: () => number) {
+    this.name = name
+    this.place = place
+    this.pool = new ConnectionManager({
+      // Links of this world never fall silent, so the pools need not look.
+      settings: { ...DEFAULTS, suspectMs: 1e9, failMs: 1e9 },
+      isServer: false,
+      links: () =>
+        [...this.linked.keys()].map((other) => ({
+          peer: other.name,
+          isUp: true,
+          heardAtMs: nowMs(),
+          isUsed: this.met.has(other),
+        })),
+      leastUseful: (_, peers) => this.meeting.leastUseful(peers),
+    })
+    this.meeting = new DiscoveryMachine({
+      self: place,
+      random,
+      hasPlace: () => this.pool.hasPlace(MESH),
+      isBackingOff: (peer) => this.pool.isBackingOff(peer, nowMs()),
+    })
+  }
+
+  get connections(): number {
+    return this.linked.size + this.making.size
+  }
+}
+
+export class MeetingWorld {
+  nowMs = 1_000
+  readonly nodes = new Map<string, Node>()
+  readonly #rooms = new Map<Bits, Set<Node>>()
+  readonly #random: Random
+  readonly #later: { readonly atMs: number; readonly act: () => void }[] = []
+  /** How many pairs in ten cannot connect. */
+  readonly #unconnectable: number
+  lastLink = 0
+
+  constructor(seed: number, unconnectable = 2) {
+    this.#random = new Random(`meeting ${seed}`)
+    this.#unconnectable = unconnectable
+  }
+
+  arrives(place = this.#random.bytes(32)): Node {
+    const random = () => this.#random.below(2 ** 30) / 2 ** 30
+    const node = new Node(`node ${this.nodes.size}`, place, random, () => this.nowMs)
+    this.nodes.set(node.name, node)
+    this.gives(node, { kind: 'begin' })
+    return node
+  }
+
+  goes(node: Node): void {
+    this.nodes.delete(node.name)
+    for (const bits of [...node.rooms.keys()]) this.#leaves(node, bits)
+    for (const other of [...node.linked.keys()]) this.unlinks(node, other)
+  }
+
+  runs(ms: number): void {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.nowMs += TICK_MS) {
+      const due = this.#later.filter(({ atMs }) => atMs <= this.nowMs)
+      for (const one of due) this.#later.splice(this.#later.indexOf(one), 1)
+      for (const { act } of due) act()
+      for (const node of [...this.nodes.values()]) {
+        if (this.nowMs % REFRESH_MS < TICK_MS) this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
+        if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+          this.gives(node, { kind: 'wake' })
+        if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.pools(node, { kind: 'wake' })
+      }
+    }
+  }
+
+  gives(node: Node, input: DiscoveryInput): void {
+    if (this.nodes.get(node.name) !== node) return
+    for (const effect of node.meeting.receive(input, this.nowMs)) this.#perform(node, effect)
+  }
+
+  pools(node: Node, input: ManagerInput): void {
+    if (this.nodes.get(node.name) !== node) return
+    for (const effect of node.pool.receive(input, this.nowMs)) this.#performForPool(node, effect)
+  }
+
+  links(one: Node, other: Node): void {
+    one.making.delete(other)
+    if (one.linked.has(other)) return
+    const id = ++this.lastLink
+    for (const [a, b] of [
+      [one, other],
+      [other, one],
+    ] as const) {
+      a.linked.set(b, id)
+      a.linksMost = Math.max(a.linksMost, a.linked.size)
+      this.gives(a, { kind: 'linked', peer: b.name, node: b.place })
+    }
+    this.pools(one, { kind: 'hold', holder: MESH, peer: other.name })
+    this.pools(other, { kind: 'hold', holder: MESH, peer: one.name })
+  }
+
+  unlinks(one: Node, other: Node): void {
+    for (const [a, b] of [
+      [one, other],
+      [other, one],
+    ] as const)
+      if (a.linked.delete(b)) {
+        this.pools(a, { kind: 'wake' })
+        this.gives(a, { kind: 'unlinked', peer: b.name })
+      }
+  }
+
+  residents(bits: Bits): number {
+    return [...(this.#rooms.get(bits) ?? [])].filter(({ meeting }) => meeting.neighbourhood === bits).length
+  }
+
+  #perform(node: Node, effect: DiscoveryEffect): void {
+    switch (effect.kind) {
+      case 'enter':
+        node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
+        node.roomsMost = Math.max(node.roomsMost, node.rooms.size)
+        node.entries++
+        return this.#after(ENTER_MS, () => this.#entered(node, effect.room))
+      case 'leave':
+        return this.#leaves(node, effect.room)
+      case 'setKeeper': {
+        node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
+        for (const other of this.#rooms.get(effect.room) ?? []) this.#shows(other, effect.room, node)
+        return
+      }
+      case 'connect':
+        return this.pools(node, { kind: 'hold', holder: MESH, peer: effect.peer })
+    }
+  }
+
+  #performForPool(node: Node, effect: ManagerEffect): void {
+    if (effect.kind === 'state' && effect.state === 'failed')
+      this.gives(node, { kind: 'failed', peer: effect.peer })
+    const other = this.nodes.get(effect.peer)
+    if (other === undefined) return
+    if (effect.kind === 'close') {
+      node.making.delete(other)
+      this.unlinks(node, other)
+    } else if (effect.kind === 'connect' && this.#canConnect(node, other)) {
+      node.making.add(other)
+      this.#after(LINK_MS, () => {
+        if (this.nodes.get(other.name) === other && this.nodes.get(node.name) === node)
+          this.links(node, other)
+      })
+    }
+  }
+
+  #canConnect(one: Node, other: Node): boolean {
+    const pair = [one.name, other.name].sort().join(' ')
+    return other.connections < FEATURE_LINKS_MAX && fnv1a(pair) % 10 >= this.#unconnectable
+  }
+
+  #entered(node: Node, bits: Bits): void {
+    if (!node.rooms.has(bits) || this.nodes.get(node.name) !== node) return
+    const room = this.#rooms.get(bits) ?? new Set()
+    this.#rooms.set(bits, room)
+    for (const other of room) this.#shows(node, bits, other)
+    this.gives(node, { kind: 'entered', room: bits })
+    if (!node.rooms.has(bits)) return
+    for (const other of room) this.#shows(other, bits, node)
+    room.add(node)
+  }
+
+  #shows(to: Node, room: Bits, { name, place, rooms }: Node): void {
+    if (to.name === name) return
+    const isKeeper = rooms.get(room)?.isKeeper === true
+    this.gives(to, { kind: 'seen', room, member: { peer: name, node: place, isKeeper } })
+  }
+
+  #leaves(node: Node, bits: Bits): void {
+    node.rooms.delete(bits)
+    const room = this.#rooms.get(bits)
+    if (room?.delete(node) !== true) return
+    for (const other of room) this.gives(other, { kind: 'gone', room: bits, peer: node.name })
+  }
+
+  #after(ms: number, act: () => void): void {
+    this.#later.push({ atMs: this.nowMs + ms, act })
+  }
+}
+
+export function emptyOf(node: Node): readonly number[] {
+  const table = new RoutingTable(node.place)
+  for (const [other, id] of node.linked) table.add(id, other.place, undefined, 0)
+  return table.empty
+}

@@ -1,0 +1,11 @@
+// The long runs of the mesh: each scenario of the simulator with any number of peers. ../sim/README.md has the results.
+
+import type { LongRuns } from '../../support/long-run.ts'
+import { runScenario, SCENARIOS } from './simulation/report.ts'
+
+export const runs: LongRuns = Object.fromEntries(
+  Object.keys(SCENARIOS).map((name) => [
+    name,
+    { size: 10_000, run: (peers, { seed }) => ({ faults: [], counts: runScenario(name, peers, seed) }) },
+  ]),
+)

@@ -1,0 +1,102 @@
+// The mesh between browsers: after the edge is killed, names are still found over direct links.
+
+// @module-tag slow
+
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { PageClient } from '../../support/page-client.ts'
+
+let edge: LocalEdge
+let browser: TestBrowser
+
+beforeAll(async () => {
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
+})
+afterEach(() => browser?.closePages())
+afterAll(async () => {
+  await browser?.close()
+  await edge?.stop()
+})
+
+/** The first use of the DHT opens the mesh. */
+async function enters(peer: PageClient): Promise<void> {
+  await peer.page.evaluate(
+    (id) =>
+      sdk
+        .openDht(tab.waypost)
+        .findPeer(id)
+        .catch(() => {}),
+    peer.id,
+  )
+}
+
+async function hasNeighbours(peer: PageClient, count: number): Promise<void> {
+  await expect.poll(async () => (await peer.report()).mesh?.neighbours, { timeout: 60_000 }).toBe(count)
+}
+
+const publishes = ({ page }: PageClient, text: string) =>
+  page.evaluate((text) => sdk.openDht(tab.waypost).publish('news', text), text)
+
+const resolves = ({ page }: PageClient, owner: PageClient) =>
+  page.evaluate(
+    (id) =>
+      sdk
+        .openDht(tab.waypost)
+        .resolve(id, 'news')
+        .catch((error) => String(error)),
+    owner.id,
+  )
+
+it('mesh: browsers publish and resolve names without an edge', async () => {
+  const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
+  const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
+  await Promise.all(peers.map((peer) => peer.joins(edge.url, 'mesh')))
+  for (const one of peers) for (const other of peers) if (one !== other) await one.reaches(other, 'direct')
+  await Promise.all(peers.map(enters))
+  await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
+  await publishes(alice, 'the first')
+  const held = async () =>
+    (await Promise.all([bob, carol].map((peer) => peer.report()))).map(({ mesh }) => mesh?.held)
+  await expect.poll(async () => (await held()).some((records) => (records ?? 0) > 0)).toBe(true)
+  await edge.kill()
+  expect(await resolves(bob, alice)).toMatchObject({ value: 'the first', sequence: 1n })
+  expect(await resolves(carol, alice)).toMatchObject({ value: 'the first', sequence: 1n })
+  await publishes(alice, 'the second')
+  expect(await resolves(bob, alice)).toMatchObject({ value: 'the second', sequence: 2n })
+  await alice.dies()
+  expect(await resolves(carol, alice)).toMatchObject({ value: 'the second', sequence: 2n })
+})
+
+it('mesh: browsers of different rooms are neighbours, but unreachable for the application', async () => {
+  await edge.up()
+  const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
+  const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
+  await Promise.all(peers.map((peer, i) => peer.joins(edge.url, `alone ${i}`, { network: 'strangers' })))
+  await Promise.all(peers.map(enters))
+  await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
+  for (const [i, peer] of peers.entries()) {
+    const { rooms, links } = await peer.report()
+    expect(rooms).toMatchObject([{ name: `alone ${i}`, peers: 0 }])
+    expect(links).toMatchObject([{ via: 'direct' }, { via: 'direct' }])
+    expect(await peer.page.evaluate(() => tab.room.peers.length)).toBe(0)
+  }
+  await publishes(alice, 'to whoever asks')
+  const held = async () =>
+    (await Promise.all([bob, carol].map((peer) => peer.report()))).map(({ mesh }) => mesh?.held)
+  await expect.poll(async () => (await held()).some((records) => (records ?? 0) > 0)).toBe(true)
+  const sent = await bob.page.evaluate(
+    (to) =>
+      tab.waypost
+        .channel('chat')
+        .send('hello', { to })
+        .catch((error) => (error as { code: string }).code),
+    alice.id,
+  )
+  expect(sent).toBe('peer-unreachable')
+  await edge.kill()
+  expect(await resolves(bob, alice)).toMatchObject({ value: 'to whoever asks', sequence: 1n })
+  await publishes(carol, 'I too')
+  expect(await resolves(alice, carol)).toMatchObject({ value: 'I too' })
+  for (const peer of peers) expect(await peer.page.evaluate(() => [tab.heard, tab.events])).toEqual([[], []])
+})

@@ -1,0 +1,129 @@
+// The mesh between clients: peers answer queries of the DHT when the edge does not.
+
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { openSuite } from '../../../client/core/crypto-suite.ts'
+import { DhtQueries, type DhtSource } from '../../../client/dht/queries.ts'
+import type { DhtAnswer } from '../../../protocol/dht/types.ts'
+import { codeOf } from '../../support/clients.ts'
+import { deviceClock } from '../../support/device-clock.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { reportOf } from '../../support/report.ts'
+import { type DhtPeer, openPeer, openPeers } from '../clients.ts'
+
+let edge: LocalEdge
+let away = false
+const { fetch: real } = globalThis
+
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+}, 90_000)
+afterAll(() => edge.stop())
+
+// Node has no direct links. So the edge relays all the time, and only its DHT is unreachable while `away` is true.
+beforeEach(() => {
+  globalThis.fetch = (input, init) => {
+    const url = String(input instanceof Request ? input.url : input)
+    return away && url.includes('/v1/dht/') ? Promise.reject(new TypeError('no network')) : real(input, init)
+  }
+})
+afterEach(() => {
+  away = false
+  globalThis.fetch = real
+})
+
+const meshOf = ({ waypost }: DhtPeer) => reportOf(waypost).mesh
+
+/** Peers in one room. Resolves when each has all others as neighbours in the mesh. */
+async function neighbours(count: number): Promise<DhtPeer[]> {
+  const peers = await openPeers(edge.url, count)
+  // The first use of the DHT opens the mesh.
+  for (const { id, dht } of peers) expect(await codeOf(dht.findPeer(id))).toBe('not-found')
+  for (const peer of peers) await hasNeighbours(peer, count - 1)
+  return peers
+}
+
+async function hasNeighbours(peer: DhtPeer, count: number): Promise<void> {
+  await expect.poll(() => meshOf(peer)?.neighbours, { timeout: 60_000 }).toBe(count)
+}
+
+describe('mesh while the DHT of the edge is unreachable', () => {
+  it('mesh: resolves a name that was published before, also for peers that never asked for it', async () => {
+    const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
+    await alice.dht.publish('news', 'the first')
+    // A neighbour stores it.
+    await expect.poll(() => (meshOf(bob)?.held ?? 0) + (meshOf(carol)?.held ?? 0)).toBeGreaterThan(0)
+    away = true
+    expect((await bob.dht.resolve(alice.id, 'news')).value).toBe('the first')
+    expect((await carol.dht.resolve(alice.id, 'news')).value).toBe('the first')
+  })
+
+  it('mesh: stores names and values without the edge', async () => {
+    const [alice, bob] = (await neighbours(3)) as [DhtPeer, DhtPeer]
+    away = true
+    await alice.dht.publish('news', 'by peers alone')
+    expect((await bob.dht.resolve(alice.id, 'news')).value).toBe('by peers alone')
+    const bytes = crypto.getRandomValues(new Uint8Array(20_000))
+    const cid = await alice.dht.put(bytes)
+    expect(await bob.dht.get(cid)).toEqual(bytes)
+  })
+
+  it('mesh: finds providers without the edge', async () => {
+    const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
+    away = true
+    const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
+    await alice.dht.provide(cid)
+    await expect.poll(async () => (await bob.dht.providers(cid)).map(({ peer }) => peer)).toEqual([alice.id])
+  })
+
+  it('mesh: answers `not-found`, while a client without neighbours gets `edge-unreachable`', async () => {
+    const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
+    const alone = await openPeer(edge.url)
+    away = true
+    expect(await codeOf(alone.dht.resolve(alice.id, 'nothing'))).toBe('edge-unreachable')
+    expect(await codeOf(bob.dht.resolve(alice.id, 'nothing'))).toBe('not-found')
+  })
+})
+
+describe('mesh neighbours', () => {
+  it('mesh: a neighbour that leaves is removed', async () => {
+    const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
+    await bob.waypost.close()
+    await hasNeighbours(alice, 0)
+  })
+})
+
+describe('DHT search without a result', () => {
+  const nothing: DhtAnswer = { kind: 'nothing' }
+  /** Returns for each query to the mesh whether it was thorough. */
+  const askMesh = async (edge: DhtAnswer | undefined, mesh: DhtAnswer | undefined, isThorough = false) => {
+    const asked: boolean[] = []
+    const sources = {
+      edge: { ask: async () => edge } satisfies DhtSource,
+      mesh: {
+        ask: async (_, __, isThorough = false) => {
+          asked.push(isThorough)
+          return mesh
+        },
+      } satisfies DhtSource,
+    }
+    const queries = new DhtQueries(sources, await openSuite(), deviceClock(), () => {})
+    await queries
+      .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
+      .catch(() => {})
+    return asked
+  }
+
+  it('DHT search: is repeated thoroughly in the mesh, unless the edge also has no result', async () => {
+    expect(await askMesh(undefined, nothing)).toEqual([false, true])
+    expect(await askMesh({ kind: 'refused', reason: 'busy', retryAfterMs: 0 }, nothing)).toEqual([
+      false,
+      true,
+    ])
+    expect(await askMesh(nothing, nothing)).toEqual([false])
+    expect(await askMesh(undefined, undefined)).toEqual([false])
+  })
+
+  it('DHT search: is thorough from the start if the application wants it', async () => {
+    expect(await askMesh(nothing, nothing, true)).toEqual([true])
+  })
+})

@@ -1,0 +1,87 @@
+// Simulates a thousand peers in a mesh. Records are found while peers come and go, without an edge, and among liars.
+// `npm run test:long -- mesh` simulates 10,000 peers. ../sim/README.md has the results.
+
+import { describe, expect, it } from 'vitest'
+import { compareDistance, sharedBits } from '../../../protocol/dht/shard-name.ts'
+import { Random } from '../../sim/random.ts'
+import { type ExperimentOptions, experiment } from './simulation/experiment.ts'
+import { SCENARIOS } from './simulation/report.ts'
+import { Lives } from './simulation/sessions.ts'
+
+const SMALL = { peers: 1_000, records: 60, lookups: 250, minutes: 4 } as const
+const play = (seed: number | string, scenario: string, over: Partial<ExperimentOptions> = {}) =>
+  experiment({ ...SCENARIOS[scenario], ...SMALL, seed, ...over })
+
+describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
+  it('mesh simulation: finds records while peers come and go', { tags: ['slow'] }, () => {
+    const { ours, textbook, newestShare, meanLinks, meanCopies, successByTime } = play(1, 'churn')
+    expect(ours.lookups).toBeGreaterThan(240)
+    expect(ours.successShare).toBeGreaterThanOrEqual(0.99)
+    expect(ours.meanHops).toBeLessThan(4)
+    expect(ours.hopsMax).toBeLessThanOrEqual(10)
+    expect(ours.p50Ms).toBeLessThan(600)
+    expect(newestShare).toBeGreaterThan(0.9)
+    expect(meanLinks).toBeLessThan(24)
+    expect(meanCopies).toBeGreaterThan(15)
+    expect(Math.min(...successByTime)).toBeGreaterThan(0.95)
+    // The textbook Kademlia works well too, so the comparison is fair.
+    expect(textbook.successShare).toBeGreaterThanOrEqual(0.99)
+    expect(textbook.p50Ms).toBeLessThan(ours.p50Ms)
+  })
+
+  it('mesh simulation: finds records after the edge has failed', () => {
+    const { ours, peersAtEnd } = play(2, 'edge-away', { minutes: 8 })
+    expect(peersAtEnd).toBeLessThan(850)
+    expect(ours.successShare).toBeGreaterThanOrEqual(0.97)
+  })
+
+  it('mesh simulation: among a fifth of liars, several paths find records, and one path often does not', () => {
+    const many = play(1, 'lies')
+    expect(many.ours.successShare).toBeGreaterThanOrEqual(0.97)
+    expect(many.drops.unverified).toBeGreaterThan(20)
+    const one = play(1, 'lies-one-path')
+    expect(one.ours.successShare).toBeLessThan(many.ours.successShare - 0.03)
+  })
+
+  it('mesh simulation: is the same for one seed, and different for another', () => {
+    const tiny = { peers: 200, records: 10, lookups: 30, minutes: 2 }
+    const [first, again, other] = [
+      play('a', 'drops', tiny),
+      play('a', 'drops', tiny),
+      play('b', 'drops', tiny),
+    ]
+    expect(again).toEqual(first)
+    expect(other.hash).not.toBe(first.hash)
+  })
+})
+
+describe('simulated sessions', () => {
+  const options = { arrivalsMs: 3_600_000, maliciousShare: 0.2, sybilsNear: [], sybilsOfEach: 0, churn: true }
+  const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
+
+  it('simulated sessions: their number is constant, a third last longer than an hour, and a fifth are malicious', () => {
+    const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length
+    for (const ms of [0, 600_000, 3_000_000]) expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
+    const stayed = lives.all.filter(({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000).length
+    expect(Math.abs(stayed / 3_000 - 0.346)).toBeLessThan(0.03) // (1 + √5) e^-√5
+    const malicious = lives.all.filter((life) => life.malicious).length / lives.all.length
+    expect(Math.abs(malicious - 0.2)).toBeLessThan(0.03)
+    const sessions = lives.all.filter(({ fromMs }) => fromMs > 0).map((life) => life.untilMs - life.fromMs)
+    const shorter = sessions.filter((ms) => ms < 12 * 60_000 * Math.LN2 ** 2).length / sessions.length
+    expect(Math.abs(shorter - 0.5)).toBeLessThan(0.03)
+  })
+
+  it('simulated sessions: the search by prefix and by distance equals a full search', () => {
+    const random = new Random('places')
+    for (let i = 0; i < 50; i++) {
+      const place = random.bytes(32)
+      const bits = random.below(10)
+      const [from, to] = lives.range(place, bits)
+      const sharing = lives.all.flatMap(({ node }, peer) => (sharedBits(node, place) >= bits ? [peer] : []))
+      expect(sharing).toEqual(Array.from({ length: to - from }, (_, n) => from + n))
+      const all = lives.all.map((_, peer) => peer)
+      all.sort((a, b) => compareDistance(lives.node(a), lives.node(b), place))
+      expect(lives.nearest(place, 20, () => true)).toEqual(all.slice(0, 20))
+    }
+  })
+})

@@ -1,0 +1,82 @@
+// Which peers are neighbours in the mesh, tested with the client's own code. A neighbour has a link, and a node id with
+// a valid proof of work.
+
+import { describe, expect, it } from 'vitest'
+import { openSuite } from '../../../client/core/crypto-suite.ts'
+import type { FeatureHost } from '../../../client/core/features/feature-host.ts'
+import { newIdentity } from '../../../client/core/identity/identity.ts'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { Mesh } from '../../../client/dht/mesh/mesh.ts'
+import { encodeHello, ownNode } from '../../../client/dht/mesh/node-id.ts'
+import { deviceClock } from '../../support/device-clock.ts'
+
+/** Returns the mesh of a client, and functions that play another peer. */
+async function neighbour() {
+  const suite = await openSuite()
+  const [{ identity }, { identity: peer }] = [await newIdentity(suite), await newIdentity(suite)]
+  const said: string[] = []
+  let heard = () => {}
+  const note = (word: string) => {
+    said.push(word)
+    heard()
+  }
+  const host: Partial<FeatureHost> = {
+    self: identity,
+    suite,
+    clock: deviceClock(),
+    storage: memoryStorage(),
+    signal: noEnd(),
+    onPeer: () => {},
+    onMessage: () => {},
+    send: async () => note('greeted'),
+    dropped: note,
+    showStatus: () => {},
+    links: { canConnect: false } as FeatureHost['links'],
+  }
+  const mesh = new Mesh(host as FeatureHost, () => Promise.reject(new Error('this host makes no links')))
+  await mesh.begin()
+  const { claim } = await ownNode(
+    { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
+    Date.now(),
+    noEnd(),
+  )
+  return {
+    mesh,
+    said,
+    linked(isReached: boolean) {
+      mesh.peerChanged(peer.id, isReached)
+      said.length = 0 // It greeted the peer. Only answers count here.
+    },
+    /** The peer greets us and wants an answer. Resolves when its node id was checked and the mesh has reacted. */
+    greets: () =>
+      new Promise<void>((resolve) => {
+        heard = resolve
+        mesh.hear(peer.id, encodeHello({ wantsAnswer: true, claim }))
+      }),
+  }
+}
+
+const noEnd = () => new AbortController().signal
+
+describe('mesh neighbour', () => {
+  it('mesh neighbour: a peer that greets is one while it has a link', async () => {
+    const { mesh, said, linked, greets } = await neighbour()
+    linked(true)
+    await greets()
+    expect([mesh.status.neighbours, said]).toEqual([1, ['greeted']])
+    linked(false)
+    expect(mesh.status.neighbours).toBe(0)
+  })
+
+  it('mesh neighbour: a peer that leaves while its node id is checked does not become one', async () => {
+    const { mesh, said, linked, greets } = await neighbour()
+    linked(true)
+    const checked = greets()
+    linked(false)
+    await checked
+    expect([mesh.status.neighbours, said]).toEqual([0, ['unknown-peer']])
+    linked(true)
+    await greets()
+    expect(mesh.status.neighbours).toBe(1)
+  })
+})

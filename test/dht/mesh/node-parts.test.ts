@@ -1,0 +1,254 @@
+// The parts of a mesh node: distance, routing table, stored records, lookups that were seen, timeouts and republishing.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { byDistance } from '../../../protocol/dht/mesh/distance.ts'
+import {
+  MESH_BUCKET_MAX,
+  MESH_HELD_BYTES_MAX,
+  MESH_HELD_RECORDS_MAX,
+  MESH_NEIGHBOURS_MAX,
+  MESH_PATIENCE_MS_MAX,
+  MESH_PATIENCE_MS_MIN,
+  MESH_PROVIDERS_MAX,
+  MESH_REPUBLISH_MS,
+  MESH_SEEN_MAX,
+} from '../../../protocol/dht/mesh/limits.ts'
+import { PathTimeout } from '../../../protocol/dht/mesh/lookups.ts'
+import { RecordStore } from '../../../protocol/dht/mesh/record-store.ts'
+import { MeshRepublisher } from '../../../protocol/dht/mesh/republisher.ts'
+import { ForwardedLookups } from '../../../protocol/dht/mesh/router.ts'
+import { RoutingTable } from '../../../protocol/dht/mesh/routing-table.ts'
+import type { Checked } from '../../../protocol/dht/mesh/types.ts'
+import { compareVersions } from '../../../protocol/dht/records/precedence.ts'
+import { compareDistance, sharedBits } from '../../../protocol/dht/shard-name.ts'
+import { Random } from '../../sim/random.ts'
+
+const place = fc.uint8Array({ minLength: 32, maxLength: 32 })
+const distance = (a: Uint8Array, b: Uint8Array) =>
+  BigInt(`0x${[...a].map((byte, i) => (byte ^ (b[i] ?? 0)).toString(16).padStart(2, '0')).join('')}`)
+
+const ORIGIN = new Uint8Array(32)
+const random = new Random('parts')
+/** Returns a node id that shares exactly this many bits with the origin. */
+function sharing(bits: number): Uint8Array {
+  const node = random.bytes(32)
+  for (let bit = 0; bit <= bits; bit++) {
+    const mask = 0x80 >>> (bit & 7)
+    node[bit >>> 3] = bit === bits ? (node[bit >>> 3] ?? 0) | mask : (node[bit >>> 3] ?? 0) & ~mask
+  }
+  return node
+}
+
+function item(over: Partial<Checked> = {}): Checked {
+  const bytes = new Uint8Array(100)
+  return {
+    bytes,
+    expiresAtMs: 1_000_000,
+    final: false,
+    sequence: 1n,
+    digest: random.bytes(32),
+    peer: undefined,
+    ...over,
+  }
+}
+
+describe('distance', () => {
+  it('distance: is the XOR of two ids', () => {
+    fc.assert(
+      fc.property(place, place, place, (a, b, key) => {
+        expect(compareDistance(a, b, key) < 0).toBe(distance(a, key) < distance(b, key))
+        expect([a, b].sort(byDistance(key))[0]).toEqual(distance(a, key) <= distance(b, key) ? a : b)
+      }),
+    )
+  })
+
+  it('distance: the bucket of an id is the number of shared bits', () => {
+    for (const bits of [0, 1, 7, 8, 15, 16, 100, 255]) expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
+    expect(sharedBits(ORIGIN, ORIGIN.slice())).toBe(256)
+    fc.assert(
+      fc.property(place, place, (a, b) => {
+        const far = distance(a, b)
+        expect(sharedBits(a, b)).toBe(far === 0n ? 256 : 256 - far.toString(2).length)
+      }),
+    )
+  })
+})
+
+describe('routing table', () => {
+  it('routing table: has twenty entries in each bucket, and names the one that was silent longest', () => {
+    const table = new RoutingTable(ORIGIN)
+    for (let i = 0; i < MESH_BUCKET_MAX; i++)
+      expect(table.add(i, sharing(0), undefined, i === 7 ? 0 : 10).kind).toBe('added')
+    expect(table.add(100, sharing(0), undefined, 20)).toMatchObject({
+      kind: 'full',
+      oldest: { neighbour: 7 },
+    })
+    expect(table.add(101, sharing(1), undefined, 20).kind).toBe('added')
+    table.remove(3)
+    expect(table.add(102, sharing(0), undefined, 20).kind).toBe('added')
+  })
+
+  it('routing table: has a limited number of entries in total', () => {
+    const table = new RoutingTable(ORIGIN)
+    for (let i = 0; i < MESH_NEIGHBOURS_MAX; i++) table.add(i, sharing(i % 8), undefined, 0)
+    expect(table.add(1_000, sharing(9), undefined, 0)).toEqual({ kind: 'full', oldest: undefined })
+    expect(table.size).toBe(MESH_NEIGHBOURS_MAX)
+  })
+
+  it('routing table: returns the neighbour nearest to a key, and a faulty one only if there is no other', () => {
+    const table = new RoutingTable(ORIGIN)
+    const nodes = Array.from({ length: 12 }, () => random.bytes(32))
+    nodes.forEach((node, i) => {
+      table.add(i, node, undefined, 0)
+    })
+    const key = random.bytes(32)
+    const order = nodes.map((node, i) => ({ node, i })).sort((a, b) => byDistance(key)(a.node, b.node))
+    const [first, second] = order.map(({ i }) => table.get(i)!)
+    expect(table.next(key, () => false)).toBe(first)
+    expect(table.next(key, (entry) => entry === first)).toBe(second)
+    for (let i = 0; i < 3; i++) table.faulted(first!)
+    expect(table.next(key, () => false)).toBe(second)
+    expect(table.next(key, (entry) => entry !== first)).toBe(first)
+    table.answered(first!)
+    expect(table.next(key, () => false)).toBe(first)
+  })
+
+  it('routing table: lists the empty buckets before those of the four nearest nodes', () => {
+    const table = new RoutingTable(ORIGIN)
+    expect(table.empty).toEqual([])
+    for (const [i, bits] of [0, 2, 5, 6, 7, 7].entries()) table.add(i, sharing(bits), undefined, 0)
+    expect(table.empty).toEqual([1, 3, 4])
+    table.remove(1)
+    expect(table.empty).toEqual([1, 2, 3, 4])
+    table.remove(5)
+    expect(table.empty).toEqual([]) // with only four neighbours, no bucket is wanted yet
+  })
+
+  it('routing table: limits the messages and bytes of a neighbour, and allows more later', () => {
+    const table = new RoutingTable(ORIGIN)
+    table.add(1, sharing(0), undefined, 0)
+    const entry = table.get(1)!
+    let read = 0
+    while (table.hears(entry, 100, 1_000)) read++
+    expect(read).toBe(1_000)
+    expect(table.hears(entry, 100, 1_009)).toBe(false)
+    expect(table.hears(entry, 100, 1_011)).toBe(true)
+    expect(table.hears(entry, 3 << 20, 600_000)).toBe(true) // more than the limit ever allows at once, so it is accepted and leaves a debt
+    expect(table.hears(entry, 1, 600_010)).toBe(false)
+  })
+})
+
+describe('record store', () => {
+  it('record store: keeps the better of two records, in any order', () => {
+    fc.assert(
+      fc.property(fc.bigInt(1n, 3n), fc.bigInt(1n, 3n), place, place, (one, other, a, b) => {
+        const records = [item({ sequence: one, digest: a }), item({ sequence: other, digest: b })] as const
+        const [first, second] = records
+        expect(Math.sign(compareVersions(first, second)) + Math.sign(compareVersions(second, first))).toBe(0)
+        for (const order of [records, [second, first]]) {
+          const held = new RecordStore(ORIGIN, () => 0)
+          for (const record of order) held.put('record', ORIGIN, record, 0)
+          const kept = held.record(ORIGIN, 0)
+          expect(records.some((record) => compareVersions(record, kept!) > 0)).toBe(false)
+        }
+      }),
+    )
+  })
+
+  it('record store: keeps a record until it expires', () => {
+    const held = new RecordStore(ORIGIN, () => 0)
+    expect(held.put('record', ORIGIN, item({ expiresAtMs: 100 }), 100)).toBe(false)
+    expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
+    expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
+    expect(held.record(ORIGIN, 100)).toBeUndefined()
+    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // an older sequence than the expired one
+    expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
+  })
+
+  it('record store: limits the number of records and bytes, and keeps those near its node', () => {
+    const held = new RecordStore(ORIGIN, () => 0)
+    const near = sharing(60)
+    held.put('record', near, item(), 0)
+    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
+      expect(held.put('record', sharing(10 + (i % 20)), item(), 0)).toBe(true)
+    expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
+    const far = sharing(0)
+    expect(held.put('record', far, item(), 0)).toBe(false)
+    expect(held.record(far, 0)).toBeUndefined()
+    for (let i = 0; i < 20; i++)
+      held.put('record', sharing(40), item({ bytes: new Uint8Array(MESH_HELD_BYTES_MAX / 8) }), 0)
+    expect(held.bytes).toBeLessThanOrEqual(MESH_HELD_BYTES_MAX)
+    expect(held.record(near, 0)).toBeDefined()
+  })
+
+  it('record store: deletes expired records before distant ones', () => {
+    const held = new RecordStore(ORIGIN, () => 0)
+    const far = sharing(0)
+    held.put('record', far, item(), 0)
+    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
+      held.put(
+        'record',
+        sharing(20),
+        item({ expiresAtMs: i === 5 ? 10 : 1_000 }),
+        i === MESH_HELD_RECORDS_MAX - 1 ? 20 : 0,
+      )
+    expect(held.record(far, 20)).toBeDefined()
+    expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
+  })
+
+  it('record store: keeps each provider once, and a full list accepts a newcomer with a shorter lifetime', () => {
+    const held = new RecordStore(ORIGIN, () => 0)
+    const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
+    peers.forEach((peer, i) => {
+      for (const later of [0, 1_000])
+        held.put('provided', ORIGIN, item({ peer, expiresAtMs: 100 - i + later }), 0)
+    })
+    const there = held.providers(ORIGIN, 0)
+    expect(there.map(({ peer }) => peer)).toContainEqual(peers.at(-1))
+    expect(held.records).toBe(MESH_PROVIDERS_MAX)
+    expect(held.providers(ORIGIN, 1_100 - MESH_PROVIDERS_MAX)).toHaveLength(MESH_PROVIDERS_MAX - 1)
+  })
+})
+
+describe('seen lookups', () => {
+  it('seen lookups: a limited number is remembered', () => {
+    const seen = new ForwardedLookups()
+    for (let i = 0n; i <= MESH_SEEN_MAX; i++) expect(seen.add(i)).toBe(true)
+    expect(seen.add(1n)).toBe(false)
+    expect(seen.add(0n)).toBe(true)
+  })
+})
+
+describe('timeout of a path', () => {
+  it('path timeout: begins at some round trips, then follows measured times, within limits', () => {
+    const patience = new PathTimeout()
+    expect(patience.ms(100)).toBe(600)
+    for (let i = 0; i < 50; i++) patience.measured(700)
+    expect(Math.abs(patience.ms(100) - 700)).toBeLessThan(30)
+    for (let i = 0; i < 50; i++) patience.measured(10)
+    expect(patience.ms(100)).toBe(MESH_PATIENCE_MS_MIN)
+    for (let i = 0; i < 50; i++) patience.measured(60_000)
+    expect(patience.ms(100)).toBe(MESH_PATIENCE_MS_MAX)
+  })
+})
+
+describe('republisher of the mesh', () => {
+  it('republisher: publishes at once, then about every ten minutes until the record expires', () => {
+    const published = new MeshRepublisher()
+    const publication = {
+      given: 'record' as const,
+      key: ORIGIN,
+      item: item({ expiresAtMs: 2 * MESH_REPUBLISH_MS }),
+    }
+    published.add(publication, 5)
+    expect(published.wakeAtMs).toBe(5)
+    expect(published.takeDue(5, 5, 0.5)).toMatchObject({ given: 'record' })
+    expect(published.takeDue(5, 5, 0.5)).toBeUndefined()
+    expect(published.wakeAtMs).toBe(5 + MESH_REPUBLISH_MS)
+    expect(published.takeDue(5 + MESH_REPUBLISH_MS, 5 + MESH_REPUBLISH_MS, 0)).toBeDefined()
+    expect(published.wakeAtMs).toBe(5 + 1.75 * MESH_REPUBLISH_MS)
+    expect(published.takeDue(3 * MESH_REPUBLISH_MS, 3 * MESH_REPUBLISH_MS, 0)).toBeUndefined()
+    expect(published.wakeAtMs).toBeUndefined()
+  })
+})

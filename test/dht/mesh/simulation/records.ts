@@ -1,0 +1,45 @@
+// Records without real signatures, for the simulated mesh. Their bytes have the key, the version, and a mark whether
+// they are genuine. Verifying them takes as long as in a browser.
+
+import { equalBytes } from '../../../../protocol/core/wire/bytes.ts'
+import type { Checked } from '../../../../protocol/dht/mesh/types.ts'
+
+/** Time to verify ML-DSA-65 in JavaScript on a laptop. */
+export const VERIFY_MS = 3
+/** Size of a signed name without its value. The records here are shorter, so this is added when traffic is counted. */
+export const REAL_RECORD_BYTES = 5_400
+
+const TRUE = 0x74
+const FALSE = 0x66
+const BYTES = 32 + 3
+
+export function recordOf(key: Uint8Array, version: number, isFinal: boolean, expiresAtMs: number): Checked {
+  const bytes = new Uint8Array(BYTES)
+  bytes.set(key)
+  bytes.set([version, isFinal ? 1 : 0, TRUE], 32)
+  return checkedOf(bytes, expiresAtMs)
+}
+
+/** Returns a false record with the right key, the highest version and no signature. */
+export function forgedRecord(key: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(BYTES)
+  bytes.set(key)
+  bytes.set([0xff, 0, FALSE], 32)
+  return bytes
+}
+
+export function checks(key: Uint8Array, bytes: Uint8Array, expiresAtMs: number): Checked | undefined {
+  const isTrue = bytes.length === BYTES && bytes[34] === TRUE && equalBytes(bytes.subarray(0, 32), key)
+  return isTrue ? checkedOf(bytes.slice(), expiresAtMs) : undefined
+}
+
+function checkedOf(bytes: Uint8Array, expiresAtMs: number): Checked {
+  return {
+    bytes,
+    expiresAtMs,
+    final: bytes[33] === 1,
+    sequence: BigInt(bytes[32] as number),
+    digest: bytes.slice(0, 32),
+    peer: undefined,
+  }
+}

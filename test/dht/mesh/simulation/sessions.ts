@@ -1,0 +1,141 @@
+// The sessions of all peers in a simulation. They are drawn before it begins, so that our mesh and the textbook
+// Kademlia have the same ones. Their length has a Weibull distribution (k = 0.5, λ = 12 min): on average 24 minutes,
+// and half of them shorter than six. Measurements of file sharing look like this, and tabs are shorter. The simulation
+// begins as if it had been running for long.
+
+import { compareDistance } from '../../../../protocol/dht/shard-name.ts'
+import type { Random } from '../../../sim/random.ts'
+
+const SCALE_MS = 12 * 60_000
+/** The mean of a Weibull distribution with k = 0.5: λ Γ(3). */
+const MEAN_MS = 2 * SCALE_MS
+
+export interface Life {
+  readonly node: Uint8Array
+  readonly fromMs: number
+  readonly untilMs: number
+  readonly malicious: boolean
+}
+
+export interface LivesOptions {
+  /** About this many peers are online at any moment. */
+  readonly peers: number
+  /** New peers arrive until this time. */
+  readonly arrivalsMs: number
+  readonly maliciousShare: number
+  /** Near each of these keys are malicious peers that stay from beginning to end. */
+  readonly sybilsNear: readonly Uint8Array[]
+  readonly sybilsOfEach: number
+  readonly churn: boolean
+}
+
+/** Peers are numbered in the order of their node ids. Those that share a prefix are in one range. */
+export class Lives {
+  readonly all: readonly Life[]
+  readonly #there: Uint8Array
+
+  constructor(random: Random, options: LivesOptions) {
+    const lives: Life[] = []
+    const add = (fromMs: number, untilMs: number) =>
+      lives.push({
+        node: random.bytes(32),
+        fromMs,
+        untilMs,
+        malicious: random.chance(options.maliciousShare),
+      })
+    for (let i = 0; i < options.peers; i++)
+      add(0, options.churn ? residualMs(random) : Number.POSITIVE_INFINITY)
+    const everyMs = MEAN_MS / options.peers
+    if (options.churn) {
+      for (let ms = random.exponential(everyMs); ms < options.arrivalsMs; ms += random.exponential(everyMs))
+        add(ms, ms + sessionMs(random))
+    }
+    for (const key of options.sybilsNear) {
+      for (let i = 0; i < options.sybilsOfEach; i++) {
+        const node = key.slice()
+        node.set(random.bytes(26), 6)
+        lives.push({ node, fromMs: 0, untilMs: Number.POSITIVE_INFINITY, malicious: true })
+      }
+    }
+    this.all = lives.sort((a, b) => compare(a.node, b.node))
+    this.#there = new Uint8Array(lives.length)
+  }
+
+  arrives(peer: number): void {
+    this.#there[peer] = 1
+  }
+
+  departs(peer: number): void {
+    this.#there[peer] = 0
+  }
+
+  isThere(peer: number): boolean {
+    return this.#there[peer] === 1
+  }
+
+  wasThere(peer: number, ms: number): boolean {
+    const { fromMs, untilMs } = this.all[peer] as Life
+    return fromMs <= ms && ms < untilMs
+  }
+
+  node(peer: number): Uint8Array {
+    return (this.all[peer] as Life).node
+  }
+
+  /** Returns the range of peers whose node ids begin with the same bits. Its end is exclusive. */
+  range(place: Uint8Array, bits: number): readonly [number, number] {
+    return [this.#firstNotBelow(place, bits, 0), this.#firstNotBelow(place, bits, 0xff)]
+  }
+
+  /** Returns the online peers that are nearest to a place, the nearest first. */
+  nearest(place: Uint8Array, count: number, isMeant = (peer: number) => this.isThere(peer)): number[] {
+    for (let bits = Math.min(40, Math.ceil(Math.log2(this.all.length)) + 8); ; bits--) {
+      const [from, to] = this.range(place, bits)
+      const found: number[] = []
+      for (let peer = from; peer < to; peer++) if (isMeant(peer)) found.push(peer)
+      if (found.length < count && bits > 0) continue
+      return found.sort((a, b) => compareDistance(this.node(a), this.node(b), place)).slice(0, count)
+    }
+  }
+
+  #firstNotBelow(place: Uint8Array, bits: number, filler: 0 | 0xff): number {
+    let [low, high] = [0, this.all.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      const order = comparePrefix(this.node(middle), place, bits)
+      if (order < 0 || (order === 0 && filler === 0xff)) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+}
+
+function sessionMs(random: Random): number {
+  return SCALE_MS * Math.log(1 - random.unit()) ** 2
+}
+
+/**
+ * Returns the remaining time of a session that runs at the start. Long sessions are more likely to be among them. The
+ * share (1 + u) e^-u, with u = √(t/λ), lasts longer than t.
+ */
+function residualMs(random: Random): number {
+  // The sum of two exponential times has just this distribution.
+  return SCALE_MS * (random.exponential(1) + random.exponential(1)) ** 2
+}
+
+function compare(a: Uint8Array, b: Uint8Array): number {
+  for (let i = 0; i < a.length; i++) {
+    const difference = (a[i] as number) - (b[i] as number)
+    if (difference !== 0) return difference
+  }
+  return 0
+}
+
+function comparePrefix(a: Uint8Array, b: Uint8Array, bits: number): number {
+  for (let i = 0; 8 * i < bits; i++) {
+    const mask = 0xff & (0xff00 >> Math.min(8, bits - 8 * i))
+    const difference = ((a[i] as number) & mask) - ((b[i] as number) & mask)
+    if (difference !== 0) return difference
+  }
+  return 0
+}

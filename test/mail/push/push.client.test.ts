@@ -1,0 +1,127 @@
+// Web Push from a real edge to a push service on this machine. A browser cannot subscribe without its vendor's service, so the test
+// gives the client a registration of its own.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { jwtVerify } from 'jose'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/features/feature-registry.ts'
+import { disablePush, enablePush } from '../../../client/mail/push/index.ts'
+import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
+import { isPushService } from '../../../protocol/mail/push/limits.ts'
+import { openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { passFor } from '../../support/passes.ts'
+import { Webhook } from '../../support/webhook.ts'
+import { hasMailbox, openMailPeer } from '../clients.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'waypost-push-'))
+let edge: LocalEdge
+let service: Webhook
+let applicationKey = ''
+
+beforeAll(async () => {
+  service = await Webhook.start()
+  edge = await LocalEdge.start({ vars: { PUSH_SECRET: 'A'.repeat(43), PUSH_SERVICES: service.url } })
+})
+afterAll(async () => {
+  service?.stop()
+  await edge?.stop()
+  rmSync(directory, { recursive: true })
+})
+
+const person = (identity: string) => openMailPeer(edge.url, { identity, directory })
+const pushes = (name: string) => service.received.filter(({ path }) => path === `/${name}`)
+
+function registration(endpoint: string): ServiceWorkerRegistration {
+  const subscribe = async (options: { applicationServerKey: string }) => {
+    applicationKey = options.applicationServerKey
+    return { endpoint }
+  }
+  return {
+    pushManager: { getSubscription: async () => null, subscribe },
+  } as unknown as ServiceWorkerRegistration
+}
+
+async function subscribed(name: string) {
+  const peer = await person(name)
+  await enablePush(peer.waypost, registration(`${service.url}/${name}`))
+  await hasMailbox(peer)
+  return peer
+}
+
+it('push: is sent once while the owner is away, without content, and signed by the key of the subscription', async () => {
+  const [ada, bob, eve] = [await person('ada'), await subscribed('bob'), await subscribed('eve')]
+  await ada.mail.send('while the page is open', { to: bob.id })
+  await expect.poll(() => bob.messages()).toHaveLength(1)
+  expect(pushes('bob')).toEqual([])
+  await disablePush(eve.waypost)
+  await Promise.all([bob.waypost.close(), eve.waypost.close()])
+  for (const to of [eve.id, bob.id, bob.id, bob.id]) await ada.mail.send('a secret', { to })
+  await expect.poll(() => pushes('bob')).toHaveLength(1)
+
+  const { headers, body } = pushes('bob')[0] ?? {}
+  expect([body, headers?.['content-length'], headers?.ttl]).toEqual(['', '0', '604800'])
+  const [, token = '', key = ''] = /^vapid t=(.*), k=(.*)$/.exec(headers?.authorization ?? '') ?? []
+  expect(key).toBe(applicationKey)
+  const publicKey = await crypto.subtle.importKey(
+    'raw',
+    Buffer.from(key, 'base64url'),
+    { name: 'ECDSA', namedCurve: 'P-256' },
+    false,
+    ['verify'],
+  )
+  await jwtVerify(token, publicKey, { audience: service.url, subject: edge.url })
+
+  // After a visit, the next mail is pushed at once.
+  const back = await person('bob')
+  await expect.poll(() => back.messages().length).toBeGreaterThanOrEqual(3)
+  await back.waypost.close()
+  await ada.mail.send('again', { to: bob.id })
+  await expect.poll(() => pushes('bob')).toHaveLength(2)
+  expect(pushes('eve')).toEqual([])
+})
+
+it('enablePush(): refuses other servers, the mailbox of another peer, and a client without an identity', async () => {
+  const [mallory, bob] = [await person('mallory'), await person('bob')]
+  await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toThrow(
+    'add it to PUSH_SERVICES',
+  )
+  const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
+  expect((await hostOf(mallory.waypost, 'test').fetch(`v1/mailboxes/${bob.id}/push`, init)).status).toBe(403)
+  await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow('`identity`')
+})
+
+it('PUSH_SERVICES: a wildcard matches only subdomains', () => {
+  const origins = [
+    'https://a.push.example',
+    'https://evilpush.example',
+    'https://a.push.example.org',
+    'http://a.push.example',
+    'https://a.push.example:8',
+  ]
+  expect(origins.filter((origin) => isPushService(['https://*.push.example'], origin))).toEqual([
+    'https://a.push.example',
+  ])
+})
+
+it('push: a new endpoint does not end the pause between pushes', async () => {
+  const [ada, dan, fay] = [await person('ada2'), await subscribed('dan'), await subscribed('fay')]
+  const headers = {
+    Authorization: `Bearer ${await passFor(parsePeerId(dan.id))}`,
+    'Content-Type': 'application/json',
+  }
+  const change = async (method: string, body: string | null = null) =>
+    expect((await fetch(`${edge.url}/v1/mailboxes/${dan.id}/push`, { method, headers, body })).status).toBe(
+      204,
+    )
+  await Promise.all([dan.waypost.close(), fay.waypost.close()])
+  await ada.mail.send('first', { to: dan.id })
+  await expect.poll(() => pushes('dan')).toHaveLength(1)
+  await change('DELETE')
+  await change('PUT', JSON.stringify({ endpoint: `${service.url}/dan2` }))
+  for (const to of [dan.id, fay.id]) await ada.mail.send('second', { to })
+  await expect.poll(() => pushes('fay')).toHaveLength(1)
+  expect(pushes('dan2')).toEqual([])
+})

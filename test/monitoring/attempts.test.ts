@@ -1,0 +1,54 @@
+// When reported attempts make a pair of providers hopeless, and what a liar can do about it.
+
+import { describe, expect, it } from 'vitest'
+import { type Attempt, hopelessUntilMs, type Vote, withVote } from '../../protocol/monitoring/attempts.ts'
+import { ATTEMPT_HALF_LIFE_MS, ATTEMPT_VOTES_MAX } from '../../protocol/monitoring/limits.ts'
+
+const NOW_MS = 1_700_000_000_000
+
+const attempt = (one: string, other: string, opened = false): Attempt => ({
+  ends: [
+    { provider: 1, prefix: one, nat: 'cone' },
+    { provider: 2, prefix: other, nat: 'symmetric' },
+  ],
+  opened,
+})
+const many = (length: number, make: (i: number) => Attempt) => Array.from({ length }, (_, i) => make(i))
+const failures = (count: number) => many(count, (i) => attempt(`a${i}`, `b${i}`))
+const successes = (count: number) => many(count, (i) => attempt(`c${i}`, `d${i}`, true))
+const votesOf = (attempts: readonly Attempt[]) =>
+  attempts.reduce((votes, each) => withVote(votes, each, NOW_MS), [] as readonly Vote[])
+const isHopeless = (...attempts: Attempt[][]) => hopelessUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
+
+describe('attempts', () => {
+  it('attempts: a pair is hopeless if fewer than 5 % of at least 20 succeeded', () => {
+    expect([isHopeless(failures(19)), isHopeless(failures(20))]).toEqual([false, true])
+    expect(isHopeless(failures(39), successes(2))).toBe(true)
+    expect(isHopeless(failures(38), successes(2))).toBe(false)
+  })
+
+  it('attempts: lose half their weight each hour', () => {
+    expect(hopelessUntilMs(votesOf(failures(80)), NOW_MS)).toBe(NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS)
+    expect(hopelessUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
+  })
+
+  it('attempts: a prefix has one vote, as the reporter and as the peer that spoils attempts', () => {
+    expect(votesOf(many(500, (i) => attempt('liar', `b${i}`)))).toHaveLength(1)
+    expect(votesOf(many(500, (i) => attempt(`a${i}`, 'liar')))).toHaveLength(1)
+    expect(isHopeless(many(500, (i) => attempt(`liar${i % 19}`, `b${i}`)))).toBe(false)
+  })
+
+  it('attempts: a failure does not replace a recent success', () => {
+    const lies = many(2, (i) => attempt(`liar${i}`, `d${i}`))
+    expect(isHopeless(successes(2), failures(30), lies)).toBe(false)
+  })
+
+  it('attempts: a pair keeps a limited number of votes', () => {
+    expect(votesOf(failures(300))).toHaveLength(ATTEMPT_VOTES_MAX)
+  })
+})
+
+it('attempts: one prefix cannot erase the successes of others by reporting its own', () => {
+  const lies = many(30, (i) => attempt('liar', `d${i}`, true))
+  expect(isHopeless(failures(30), successes(30), lies)).toBe(false)
+})

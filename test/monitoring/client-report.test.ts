@@ -1,0 +1,89 @@
+// The bytes of a client report. Encoding and decoding agree, the length is limited, and malformed
+// reports are rejected.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { encodeReport, pairRank, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
+import { REPORT_LINKS_MAX, REPORT_RTT_MAX_MS } from '../../protocol/monitoring/limits.ts'
+import { idOf } from './summaries.ts'
+
+const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
+const link = fc.record({
+  address: u32,
+  direct: fc.boolean(),
+  roundTripMs: fc.option(fc.integer({ min: 0, max: REPORT_RTT_MAX_MS }), { nil: undefined }),
+})
+const report = fc.record({
+  native: fc.boolean(),
+  delivered: u32,
+  failed: u32,
+  links: fc.array(link, { maxLength: REPORT_LINKS_MAX }),
+})
+
+describe('client report', () => {
+  it('client report: is the same after encoding and decoding', () => {
+    fc.assert(
+      fc.property(report, (said) => {
+        expect(tryDecodeReport(encodeReport(said))).toEqual(said)
+      }),
+    )
+  })
+
+  it('client report: has at most 177 bytes without its own counts', () => {
+    const full = { address: 1, direct: true, roundTripMs: 1 }
+    const said = { native: true, delivered: 1, failed: 1, links: Array(REPORT_LINKS_MAX).fill(full) }
+    expect(encodeReport(said)).toHaveLength(177)
+    expect(() => encodeReport({ ...said, links: [...said.links, full] })).toThrow(RangeError)
+  })
+
+  it('client report: is malformed if it is cut short, has too many links, or an unknown flag', () => {
+    const bytes = encodeReport({
+      native: true,
+      delivered: 1,
+      failed: 2,
+      links: Array(REPORT_LINKS_MAX).fill({ address: 1, direct: false, roundTripMs: undefined }),
+    })
+    for (let length = 0; length < bytes.length; length++) {
+      const whole = length >= 9 && (length - 9) % 7 === 0
+      expect(tryDecodeReport(bytes.subarray(0, length)) !== undefined).toBe(whole)
+    }
+    expect(tryDecodeReport(Uint8Array.of(...bytes, 0, 0, 0, 1, 0, 0, 1))).toBe(undefined)
+    expect(tryDecodeReport(Uint8Array.of(4, ...bytes.subarray(1)))).toBe(undefined)
+  })
+
+  it('client report: never throws when random bytes are decoded', () => {
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 300 }), (rest) => {
+        tryDecodeReport(rest)
+      }),
+    )
+  })
+
+  it('client report: reduces too large numbers to the maximum', () => {
+    const said = {
+      native: false,
+      delivered: 2 ** 40,
+      failed: 0,
+      links: [{ address: 1, direct: false, roundTripMs: 1e9 }],
+    }
+    expect(tryDecodeReport(encodeReport(said))).toMatchObject({
+      delivered: 0xffff_ffff,
+      links: [{ roundTripMs: REPORT_RTT_MAX_MS }],
+    })
+  })
+})
+
+describe('too many links', () => {
+  it('pairRank(): makes both ends choose mostly the same links', () => {
+    const peers = Array.from({ length: 100 }, (_, number) => idOf(number))
+    const chosen = peers.map((own, self) => {
+      const others = peers.map((_, at) => at).filter((at) => at !== self)
+      const rank = (at: number) => pairRank(own, peers[at] as Uint8Array)
+      return new Set(others.sort((a, b) => rank(a) - rank(b)).slice(0, REPORT_LINKS_MAX))
+    })
+    const pairs = chosen.flatMap((others, self) => [...others].map((other) => [self, other] as const))
+    const agreed = pairs.filter(([self, other]) => chosen[other]?.has(self))
+    // With random choices, 24 of 99 would agree.
+    expect(agreed.length / pairs.length).toBeGreaterThan(0.75)
+  })
+})

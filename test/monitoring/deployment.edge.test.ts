@@ -1,0 +1,42 @@
+// The history of the whole deployment's metrics, and its route.
+
+import { evictDurableObject } from 'cloudflare:test'
+import { afterEach, expect, it, vi } from 'vitest'
+import { DAY_MS, HOUR_MS } from '../../protocol/monitoring/limits.ts'
+import { enters } from '../core/gate-requests.edge.ts'
+import { ADMIN, administered } from '../support/edge/admin.ts'
+import { ask } from '../support/edge/request.ts'
+import { metricsObject, service } from './network.edge.ts'
+
+afterEach(() => void vi.useRealTimers())
+
+it('GET /network/metrics: needs the admin token, and matches its description', () =>
+  administered(async () => {
+    expect((await ask('/network/metrics')).status).toBe(401)
+    expect((await ask('/network/metrics?range=week', { headers: ADMIN })).status).toBe(400)
+    await (await enters('lobby', {})).welcomed()
+    const { body } = await ask('/network/metrics?range=day', { headers: ADMIN })
+    expect(body.refusals).toContainEqual({ name: 'admin-missing', count: 1 })
+    expect(body.regions).toMatchObject([{ region: 'unknown', requests: 3, errors: 0 }])
+  }))
+
+it('history: keeps minutes for a day, hours for 90 days, and days for longer, across restarts', async () => {
+  vi.useFakeTimers({ toFake: ['Date'] })
+  const startMs = Date.UTC(2040, 0, 1)
+  for (let day = 0; day < 100; day++)
+    for (const atMs of [0, 60_000, 5 * HOUR_MS]) {
+      vi.setSystemTime(startMs + day * DAY_MS + atMs)
+      await service.reportIsolate({ 'requests weur': day + 1 }, [])
+    }
+  await evictDurableObject(metricsObject())
+  const requests = async (range: 'hour' | 'day' | 'month' | 'year', untilMs?: number) =>
+    (await service.deployment(range, untilMs)).points.map((point) => point.requests).filter(Boolean)
+  expect(await requests('hour')).toEqual([100])
+  expect(await requests('hour', startMs + 99 * DAY_MS + 60_000)).toEqual([100, 100])
+  expect(await requests('hour', startMs + 97 * DAY_MS + 60_000)).toEqual([])
+  expect(await requests('day')).toEqual([200, 100])
+  expect(await requests('day', startMs + 21 * DAY_MS - 1)).toEqual([42, 21])
+  expect(await requests('day', startMs + 5 * DAY_MS)).toEqual([])
+  expect(await requests('month')).toHaveLength(30)
+  expect(await requests('year')).toEqual(Array.from({ length: 100 }, (_, day) => 3 * (day + 1)))
+})

@@ -1,0 +1,21 @@
+// Set-up of every edge test file. The Worker waits 20 s before it reports its metrics, and the test runner would wait for that at the end
+// of each file. So this sends the report when the file's tests are over, and ends the wait.
+
+import { env } from 'cloudflare:workers'
+import { afterAll } from 'vitest'
+import { FLUSH_AFTER_MS, flushMetrics } from '../../workers/monitoring/isolate-report.ts'
+
+const STEP_MS = 100
+const wait = scheduler.wait.bind(scheduler)
+let isOver = false
+
+scheduler.wait = async (ms, options) => {
+  if (ms !== FLUSH_AFTER_MS) return wait(ms, options)
+  for (let waitedMs = 0; waitedMs < ms && !isOver; waitedMs += STEP_MS) await wait(STEP_MS)
+}
+
+afterAll(async () => {
+  await flushMetrics(env as never)
+  isOver = true
+  scheduler.wait = wait
+})

@@ -1,0 +1,69 @@
+// The rules for the health of a network, its history, and the histogram of round trips.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { type Evidence, healthOf, judge } from '../../protocol/monitoring/health.ts'
+import { addRoundTrip, percentileOf } from '../../protocol/monitoring/metrics.ts'
+import { summaryOf } from './summaries.ts'
+
+const GOOD: Evidence = { hasReports: true, delivered: 1_000, failed: 0, medianRttMs: 40, p95RttMs: 200 }
+
+describe('health of a network', () => {
+  it.each([
+    ['healthy', { delivered: 950, failed: 50 }],
+    ['degraded', { delivered: 949, failed: 51 }],
+    ['degraded', { delivered: 800, failed: 200 }],
+    ['unhealthy', { delivered: 799, failed: 201 }],
+    ['healthy', { medianRttMs: 300, p95RttMs: 1_500 }],
+    ['degraded', { medianRttMs: 301 }],
+    ['degraded', { p95RttMs: 1_501 }],
+    ['unhealthy', { delivered: 1, failed: 99, medianRttMs: 5_000 }],
+    ['healthy', { delivered: 0, failed: 19 }], // too few messages to judge
+    ['unhealthy', { delivered: 0, failed: 20 }],
+    ['healthy', { medianRttMs: null, p95RttMs: null }],
+    ['unknown', { hasReports: false, delivered: 0, failed: 1_000 }],
+  ] as const)('network health: is %s with %o', (status, evidence) => {
+    const judged = judge({ ...GOOD, ...evidence })
+    expect(judged.status).toBe(status)
+    for (const reason of judged.reasons) expect(reason).toMatch(/^[A-Z0-9].*\.$/)
+    expect(judged.reasons.length).toBeGreaterThan(0)
+  })
+
+  it('network health: does not round 99.99 % up to 100 %', () => {
+    expect(judge({ ...GOOD, delivered: 9_999, failed: 1 }).reasons[0]).toBe(
+      '99.9 % of the 10000 messages that peers reported were delivered.',
+    )
+  })
+})
+
+it('round-trip histogram: is accurate within 20 %', () => {
+  fc.assert(
+    fc.property(fc.integer({ min: 3, max: 4_000 }), (ms) => {
+      const metrics = {}
+      for (const each of [0, ms, 9_000]) addRoundTrip(metrics, 'linkRtt', 'oc/oc', each)
+      expect(Math.abs(Number(percentileOf(metrics, 'linkRtt', 0.5).ms) / ms - 1)).toBeLessThan(0.2)
+    }),
+  )
+  expect(percentileOf({}, 'linkRtt', 0.5).ms).toBe(null)
+})
+
+const MINUTE_MS = 60_000
+const EMPTY = { rooms: [], roomSum: {}, mailboxSum: {}, shardSum: {}, minutes: [] }
+
+it('network health: counts a peer in several rooms once, with the region that is known', () => {
+  const rooms = [
+    summaryOf({ members: [1, 2, 3], regions: ['wnam', 'enam'] }),
+    summaryOf({ members: [3, 4, 1], regions: ['weur'] }),
+  ]
+  const { peers, regions } = healthOf({ ...EMPTY, rooms }, MINUTE_MS, 0)
+  expect([peers, regions]).toEqual([4, { wnam: 1, enam: 1, weur: 1, unknown: 1 }])
+})
+
+it('network history: spreads counts over the period, and carries gauges on until their rooms would have expired', () => {
+  const minutes = [0, 3].map((minute) => {
+    return { atMs: minute * MINUTE_MS, counts: { messages: 30 }, gauges: { size: 2, sources: 1 } }
+  })
+  const { history } = healthOf({ ...EMPTY, minutes }, 3 * MINUTE_MS, 24 * MINUTE_MS)
+  expect(history.slice(0, 7).map(({ messages }) => messages)).toEqual([10, 10, 10, 10, 10, 10, 0])
+  expect(history.map(({ peers }) => peers)).toEqual([...Array(24).fill(2), 0])
+})

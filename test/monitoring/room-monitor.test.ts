@@ -1,0 +1,137 @@
+// What a room reports to the metrics service and when, and which reports of its members it accepts.
+
+import { describe, expect, it } from 'vitest'
+import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
+import {
+  LISTED_MEMBERS_MAX,
+  type MonitoredMember,
+  REPORT_MESSAGES_MAX,
+  RoomMonitor,
+} from '../../protocol/monitoring/room-monitor.ts'
+import type { RoomDetail } from '../../protocol/monitoring/topology.ts'
+import { idOf } from './summaries.ts'
+
+const EVERY_MS = 60_000
+const SILENT = { native: true, delivered: 0, failed: 0, links: [] }
+
+/** Returns a member with the address 100 + `number`. */
+const member = (number: number): MonitoredMember => ({
+  address: 100 + number,
+  peer: idOf(number),
+  joinedAtMs: 5,
+  region: number % 2 === 0 ? 'weur' : '',
+})
+const link = (to: number, direct: boolean, roundTripMs?: number): ReportedLink => ({
+  address: 100 + to,
+  direct,
+  roundTripMs,
+})
+
+function room(count: number) {
+  const members = Array.from({ length: count }, (_, number) => member(number))
+  const watch = new RoomMonitor(EVERY_MS)
+  const says = (number: number, links: readonly ReportedLink[], nowMs = 1_000) =>
+    watch.receive(100 + number, 'weur', { ...SILENT, links }, nowMs)
+  const links = (nowMs = 2_000) =>
+    (watch.report(members, nowMs).detail as RoomDetail).links.map(([a, b, path, rttMs, oneSided]) => ({
+      a,
+      b,
+      path,
+      rttMs,
+      oneSided,
+    }))
+  return { watch, members, says, links }
+}
+
+describe('reports to the metrics service', () => {
+  it('room monitor: is due a period after its last report, and once when all members have reported', () => {
+    const { watch, members, says } = room(2)
+    watch.report(members, EVERY_MS)
+    says(0, [link(1, true)])
+    expect(watch.takeDue(2, EVERY_MS + 1)).toBe(false)
+    says(1, [link(0, true)])
+    expect([watch.takeDue(2, EVERY_MS + 2), watch.takeDue(2, 2 * EVERY_MS + 1)]).toEqual([true, false])
+    expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
+  })
+
+  it('room monitor: attaches its counts once per period, and when the room is empty', () => {
+    const { watch, members } = room(3)
+    const countsAt = (nowMs: number, present = members) => {
+      watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
+      return watch.report(present, nowMs).counts?.['delivered weur']
+    }
+    expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([1, undefined, 2])
+    expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
+    expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
+  })
+
+  it('room monitor: reports the size of a very large room, but lists only some of its members', () => {
+    const { watch, members } = room(LISTED_MEMBERS_MAX + 5)
+    const { gauges, detail } = watch.report(members, 1)
+    expect(gauges).toEqual({ size: LISTED_MEMBERS_MAX + 5 })
+    expect((detail as RoomDetail).members).toHaveLength(LISTED_MEMBERS_MAX)
+  })
+})
+
+describe('links', () => {
+  it('reported link: is direct if both ends say so, with the shorter round trip', () => {
+    const { says, links } = room(2)
+    says(0, [link(1, true, 900)])
+    says(1, [link(0, true, 30)])
+    expect(links()).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: 30, oneSided: false }])
+  })
+
+  it('reported link: is relayed if only one end calls it direct', () => {
+    const { says, links } = room(2)
+    says(0, [link(1, true, 3)])
+    says(1, [link(0, false)])
+    expect(links()).toEqual([{ a: 0, b: 1, path: 'relay', rttMs: 3, oneSided: false }])
+  })
+
+  it('reported link: is one-sided if only one end reports it', () => {
+    const { says, links } = room(3)
+    says(2, [link(1, true, 3), link(1, true, 3), link(1, true, 3)])
+    expect(links()).toEqual([{ a: 1, b: 2, path: 'direct', rttMs: 3, oneSided: true }])
+  })
+
+  it('reported link: is ignored if it leads to its sender or to an unknown address', () => {
+    const { says, links } = room(2)
+    says(0, [link(0, true, 3), link(77, true, 3)])
+    expect(links()).toEqual([])
+  })
+
+  it('reported link: expires with its member, or after three periods', () => {
+    const { watch, says, links } = room(2)
+    says(0, [link(1, true)])
+    says(1, [link(0, true)])
+    expect(links(1_000 + 3 * EVERY_MS)).toHaveLength(1)
+    expect(links(1_001 + 3 * EVERY_MS)).toEqual([])
+    says(0, [link(1, true)], 10 * EVERY_MS)
+    watch.members.delete(100)
+    expect(links(10 * EVERY_MS)).toEqual([])
+  })
+})
+
+describe('reports of a member', () => {
+  it('room monitor: ignores reports that come too often', () => {
+    const { says } = room(2)
+    expect(says(0, [], 1_000)).toBe(true)
+    expect(says(0, [], 1_000 + EVERY_MS / 2 - 1)).toBe(false)
+    expect(says(1, [], 1_001)).toBe(true)
+    expect(says(0, [], 1_000 + EVERY_MS / 2)).toBe(true)
+  })
+
+  it('room monitor: limits the number of messages that one member can report', () => {
+    const { watch, members } = room(2)
+    watch.receive(100, 'weur', { ...SILENT, delivered: 0, failed: 0xffff_ffff }, 1)
+    watch.receive(
+      101,
+      'weur',
+      { ...SILENT, delivered: 3 * REPORT_MESSAGES_MAX, failed: REPORT_MESSAGES_MAX },
+      1,
+    )
+    const { counts } = watch.report(members, EVERY_MS)
+    expect(counts?.['undelivered weur']).toBeCloseTo(1.25 * REPORT_MESSAGES_MAX)
+    expect(counts?.['delivered weur']).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
+  })
+})

@@ -1,0 +1,80 @@
+// The topology of a network has each peer and link once, and a limited size.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
+import { findPeer, topologyOf } from '../../protocol/monitoring/topology.ts'
+import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
+
+const id = (number: number) => peerIdText(idOf(number))
+const topology = (rooms: readonly TestRoom[], limit: number) => topologyOf(() => rooms.map(summaryOf), limit)
+
+const ROOMS: readonly TestRoom[] = [
+  { room: 'a', members: [1, 2], links: [[0, 1, { oneSided: true }]] },
+  {
+    room: 'b',
+    members: [2, 1, 3],
+    links: [
+      [0, 1, { path: 'relay' }],
+      [1, 2],
+    ],
+  },
+  { room: 'c', members: [3, 1] },
+]
+
+describe('topology', () => {
+  it('topology: has each peer and link once, and prefers a link that both ends report', () => {
+    const { peers, rooms, links, truncated } = topology(ROOMS, 10)
+    expect(peers.map((peer) => peer.id)).toEqual([1, 2, 3].map(id).sort())
+    expect(rooms.map(({ name, members }) => `${name}${members}`)).toEqual(['a2', 'b3', 'c2'])
+    expect(peers.find((peer) => peer.id === id(1))?.rooms).toEqual([0, 1, 2])
+    expect(
+      new Set(links.map(({ a, b, ...link }) => ({ ends: new Set([peers[a]?.id, peers[b]?.id]), ...link }))),
+    ).toEqual(
+      new Set([
+        { ends: new Set([id(1), id(2)]), path: 'relay', rttMs: 20 },
+        { ends: new Set([id(1), id(3)]), path: 'direct', rttMs: 20 },
+      ]),
+    )
+    expect(truncated).toBe(false)
+  })
+
+  it('topology: has a limited number of peers, always the same ones, and only links between them', () => {
+    const numbers = fc.uniqueArray(fc.nat(500), { minLength: 1, maxLength: 60 })
+    fc.assert(
+      fc.property(numbers, fc.integer({ min: 1, max: 40 }), (members, limit) => {
+        const links: TestLink[] = members.slice(1).map((_, at) => [at, at + 1])
+        const shown = topology([{ members, links }], limit)
+        expect(shown.peers.map((peer) => peer.id)).toEqual(members.map(id).sort().slice(0, limit))
+        expect(shown.truncated).toBe(members.length > limit)
+        for (const { b } of shown.links) expect(b).toBeLessThan(limit)
+      }),
+    )
+  })
+
+  it('topology: has a limited number of links', () => {
+    const members = Array.from({ length: 300 }, (_, number) => number)
+    const links = members.flatMap((a) => members.filter((b) => b > a).map((b): TestLink => [a, b]))
+    const shown = topology([{ members, links }], 2_000)
+    expect([shown.links.length, shown.truncated]).toEqual([TOPOLOGY_LINKS_MAX, true])
+  })
+
+  it('topology: gives a room the region of most of its members, if it is known', () => {
+    const { rooms } = topology(
+      [{ members: [1, 2, 3, 4, 5, 6, 7], regions: ['oc', 'weur', 'weur'] }, { members: [8] }],
+      10,
+    )
+    expect(rooms.map(({ region }) => region)).toEqual(['weur', 'unknown'])
+  })
+
+  it('topology: finds the rooms and links of one peer', () => {
+    const found = findPeer(ROOMS.map(summaryOf), id(3))
+    expect(found).toMatchObject({
+      seenAtMs: 9,
+      rooms: [{ name: 'b' }, { name: 'c' }],
+      links: [{ peer: id(1) }],
+    })
+    expect(findPeer(ROOMS.map(summaryOf), id(4)).seenAtMs).toBeNull()
+  })
+})

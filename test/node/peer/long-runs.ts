@@ -1,0 +1,15 @@
+// An always-on peer over hours. The size is in minutes for `real`, and in hours for `simulated`.
+
+import type { LongRuns } from '../../support/long-run.ts'
+import { soak } from './soak.ts'
+
+export const runs: LongRuns = {
+  real: {
+    size: 60,
+    run: (minutes, { print }) => soak({ minutes, visits: Math.ceil(minutes / 2), isSimulated: false, print }),
+  },
+  simulated: {
+    size: 24,
+    run: (hours, { print }) => soak({ minutes: hours * 60, visits: hours, isSimulated: true, print }),
+  },
+}

@@ -1,7 +1,0 @@
-// The edge, with a log line whenever an object of y-webrtc runs.
-
-import { YWebrtcHub as Original } from '../../workers/index.ts'
-import { loggedObject } from '../support/edge/logged-object.ts'
-
-export { default } from '../../workers/index.ts'
-export const YWebrtcHub = loggedObject(Original)

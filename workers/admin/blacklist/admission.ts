@@ -1,0 +1,80 @@
+// Refuses banned peers at the Worker, by the isolate's copy of the list. docs/decisions/0017-blacklist.md explains the design.
+
+import { routePath } from 'hono/route'
+import {
+  BlacklistCache,
+  blacklistClient,
+  retryAfterMsOf,
+} from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
+import { roomObjectName } from '../../../protocol/core/names.ts'
+import type { EdgeContext } from '../../core/feature.ts'
+import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
+
+/** Stays well below the Free plan's 1,000 object calls for each request. */
+const ROOMS_NOTIFIED_MAX = 500
+
+/** Shared by all requests of this isolate. */
+const copies = new BlacklistCache()
+
+export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
+
+export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
+  const network = c.get('network')
+  const copy = copies.of(network)
+  // A peer that was banned always waits for a fresh list, because the ban may have been lifted.
+  const mustWait =
+    copy.banOf(peer, Date.now()) === undefined
+      ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
+      : copy.needsFetch(COPY_FRESH_MS, Date.now())
+  if (mustWait) await refreshList(c, network)
+  const ban = copy.banOf(peer, Date.now())
+  if (ban === undefined) return undefined
+  const { untilMs } = ban
+  const until = untilMs === null ? 'an administrator removes it' : new Date(untilMs).toISOString()
+  const retryAfterMs = retryAfterMsOf(untilMs, Date.now())
+  return [
+    403,
+    'blacklisted',
+    `this peer is on the blacklist of this network until ${until}`,
+    { retryAfterMs },
+  ]
+}
+
+/** Waypost's own sockets and their leases are checked by their object, and a pass is checked wherever it is used. */
+function isCheckedByObject(c: EdgeContext): boolean {
+  const path = routePath(c, -1)
+  return isUpgrade(c.req.raw)
+    ? path.startsWith('/v1/') && 101 in (c.get('route')?.answers ?? {})
+    : path.endsWith('/lease') || path === '/v1/passes'
+}
+
+export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
+  const offence = offenceOf(reason)
+  if (offence === undefined) return
+  const copy = copies.of(c.get('network'))
+  const report = blacklistOf(c, c.get('network')).offended({ peer, counts: { [offence]: 1 } }, copy.version)
+  // The Worker's metrics count a failed call, and the peer's next offence is reported again.
+  c.executionCtx.waitUntil(report.then((list) => copy.update(list, Date.now())).catch(() => {}))
+}
+
+/** If the list cannot be read, the old copy stays in force. Otherwise the failure of one object would close the whole network. */
+export async function refreshList(c: EdgeContext, network: string): Promise<void> {
+  const copy = copies.of(network)
+  try {
+    copy.update(await blacklistOf(c, network).listedSince(copy.version), Date.now())
+  } catch {
+    copy.pauseFetches(Date.now())
+  }
+}
+
+/** Makes the peer's rooms fetch the list now. A room that is unknown here, or does not answer, fetches it at a later message. */
+export async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
+  const known = await Promise.all(
+    c.get('features').map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(() => []) ?? []),
+  )
+  const notify = (room: string) =>
+    c.env.ROOMS.getByName(roomObjectName(network, room)).callFeature('blacklist', undefined)
+  await Promise.allSettled(known.flat().slice(0, ROOMS_NOTIFIED_MAX).map(notify))
+}

@@ -1,0 +1,140 @@
+// The blacklist: peers that may not use the edge, listed automatically or by an administrator.
+
+import {
+  LISTING_BODY_BYTES_MAX,
+  LISTING_NOTE_LENGTH_MAX,
+  LISTING_UNTIL_MS_MAX,
+} from '../../../protocol/admin/blacklist/limits.ts'
+import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
+import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
+import { compatUserPeer } from '../../core/access/compat-clients.ts'
+import { addAuditDetails } from '../../core/audit.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import {
+  count,
+  described,
+  integer,
+  json,
+  list,
+  ms,
+  networkName,
+  nullable,
+  object,
+  oneOf,
+  optional,
+  peerId,
+  type TypeOf,
+  text,
+} from '../../core/schema.ts'
+import { admit, blacklistOf, notifyRooms, offended, refreshList } from './admission.ts'
+
+const REASONS = ['admin', ...OFFENCES] as const
+const reason = oneOf(REASONS)
+const note = text({ maxLength: LISTING_NOTE_LENGTH_MAX })
+const untilMs = nullable(
+  described(
+    'Null: until an administrator removes it',
+    integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
+  ),
+)
+
+export const Listing = object(
+  {
+    id: peerId,
+    reason,
+    source: oneOf(['automatic', 'admin']),
+    sinceMs: ms,
+    untilMs,
+    offences: object(Object.fromEntries(OFFENCES.map((offence) => [offence, optional(count)]))),
+    note: optional(note),
+  },
+  'Listing',
+)
+
+const NewListing = object({
+  network: optional(networkName),
+  id: optional(peerId),
+  compatUser: optional(described('Instead of `id`: the `userId` of a client of another library', text())),
+  reason,
+  untilMs: optional(untilMs),
+  note: optional(note),
+})
+
+const admin = { priority: 'critical', access: 'admin' } as const
+const query = { network: networkName }
+
+export const blacklist: EdgeFeature = {
+  name: 'blacklist',
+  admit: (c, peer) => admit(c as EdgeContext, peer),
+  offended: (c, peer, why) => offended(c as EdgeContext, peer, why),
+  routes: {
+    'GET /network/blacklist': {
+      ...admin,
+      summary: 'Show the blacklist of a network',
+      query,
+      answers: {
+        200: json('The newest first', object({ network: networkName, entries: list(Listing) }, 'Blacklist')),
+      },
+      handler: showBlacklist,
+    },
+    'POST /network/blacklist': {
+      ...admin,
+      summary: 'Blacklist a peer',
+      body: json('The peer, the reason, and the end', NewListing),
+      bytesMax: LISTING_BODY_BYTES_MAX,
+      answers: { 201: json('It is listed', Listing) },
+      errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
+      handler: listPeer,
+    },
+    'DELETE /network/blacklist/:id': {
+      ...admin,
+      summary: 'Remove a peer from the blacklist',
+      path: { id: peerId },
+      query,
+      answers: { 204: { description: 'It is no longer listed' } },
+      errors: { 404: ['no-such-listing'] },
+      handler: unlistPeer,
+    },
+  },
+}
+
+const NO_STORE = { 'Cache-Control': 'no-store' }
+
+async function showBlacklist(c: EdgeContext): Promise<Response> {
+  const entries = (await blacklistOf(c, c.get('network')).listings()).toSorted(
+    (a, b) => b.sinceMs - a.sinceMs,
+  )
+  return c.json({ network: c.get('network'), entries }, 200, NO_STORE)
+}
+
+async function listPeer(c: EdgeContext): Promise<Response> {
+  const { network = DEFAULT_NETWORK, id, compatUser, ...given } = c.get('body') as TypeOf<typeof NewListing>
+  const terms = { untilMs: null, ...given }
+  if ((id === undefined) === (compatUser === undefined))
+    return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
+  if (terms.untilMs !== null && terms.untilMs <= Date.now())
+    return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
+  const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
+  addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
+  const listing = await blacklistOf(c, network).list(peer, terms)
+  if (listing === undefined)
+    return refuse(c, 507, 'over-quota', 'the blacklist is full; remove a peer that was listed by hand')
+  await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
+  return c.json(listing, 201, NO_STORE)
+}
+
+async function unlistPeer(c: EdgeContext): Promise<Response> {
+  const network = c.get('network')
+  const peer = parsePeerId(c.req.param('id') ?? '')
+  const wasListed = await blacklistOf(c, network).unlist(peer)
+  await refreshList(c, network)
+  return wasListed
+    ? c.body(null, 204, NO_STORE)
+    : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+}
+
+// For features that show the blacklist.
+export { blacklistOf } from './admission.ts'

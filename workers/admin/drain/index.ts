@@ -1,0 +1,64 @@
+// Drain: an administrator asks all clients to use the next edge of their list. The edge refuses no
+// client, because some know no other edge, and mailboxes stay open at all edges.
+
+import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
+import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import { described, flag, json, ms, object, optional } from '../../core/schema.ts'
+
+type Call = 'leaveInMs' | 'drain' | 'undo'
+
+type DrainSwitch = Record<Call, () => number | undefined>
+
+const answers = {
+  200: json(
+    'Whether the edge is drained',
+    object({ drained: flag, leaveInMs: optional(described('Until clients leave. 0: now', ms)) }, 'Drain'),
+  ),
+}
+
+export const drain: EdgeFeature = {
+  name: 'drain',
+  routes: {
+    'GET /v1/drain': {
+      summary: 'Should clients use another edge?',
+      access: 'public',
+      priority: 'high',
+      answers,
+      handler: (c) => (isCached() ? answer(c) : ask(c, 'leaveInMs')),
+    },
+    'PUT /v1/drain': {
+      summary: 'Send all clients to their next edge',
+      access: 'admin',
+      priority: 'critical',
+      answers,
+      handler: (c) => ask(c, 'drain'),
+    },
+    'DELETE /v1/drain': {
+      summary: 'Let the clients return',
+      access: 'admin',
+      priority: 'critical',
+      answers,
+      handler: (c) => ask(c, 'undo'),
+    },
+  },
+}
+
+/** The object's last answer to this isolate. */
+let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | undefined
+
+const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS
+
+async function ask(c: EdgeContext, call: Call): Promise<Response> {
+  const leaveInMs = await bookkeeper<DrainSwitch>(c.env, 'drain')[call]()
+  known = { atMs: Date.now(), leaveInMs }
+  return answer(c)
+}
+
+function answer(c: EdgeContext): Response {
+  const body =
+    known?.leaveInMs === undefined
+      ? { drained: false }
+      : { drained: true, leaveInMs: Math.max(0, known.atMs + known.leaveInMs - Date.now()) }
+  return c.json(body, 200, { 'Cache-Control': 'no-store' })
+}

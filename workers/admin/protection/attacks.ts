@@ -1,0 +1,128 @@
+// Counts the requests of this isolate by pattern, makes attackers work, blocks them, and raises the alert.
+
+import {
+  type Attack,
+  AttackDetector,
+  type Pattern,
+} from '../../../protocol/admin/protection/attack-detector.ts'
+import {
+  ATTACK_ALERT_EVERY_MS,
+  ATTACK_ALERT_MS,
+  ATTACK_REQUESTS,
+  BLOCKED_ADDRESS_RATE,
+  BLOCKED_RETRY_MS,
+  FLOOD_FACTOR,
+  PATTERNS_MAX,
+} from '../../../protocol/admin/protection/limits.ts'
+import { STAMP_BITS_MAX } from '../../../protocol/core/crypto/admission/limits.ts'
+import { BucketTable } from '../../../protocol/core/rate-limit/bucket-table.ts'
+import { RATE_BUCKETS_MAX } from '../../../protocol/core/rate-limit/request-limits.ts'
+import { isAdminToken } from '../../core/admin-token.ts'
+import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
+import { limitedAddress } from '../../core/middleware/client-address.ts'
+import { passHolderOf } from '../../core/middleware/load-shedding.ts'
+import { refuse, socketRefusalOf } from '../../core/refusal.ts'
+import { raiseAlert } from '../../monitoring/index.ts'
+import { wasOverCap } from './cap.ts'
+import { protectionSettings } from './settings.ts'
+
+const USER_AGENT_LENGTH_MAX = 160
+/** The fixed beginning of a path, without names and ids. */
+const ROUTE = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
+/** Refusals of sockets that are the edge's own fault. */
+const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
+
+const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
+const ALL = { client: '', route: '' }
+const FLOOD_TEXT =
+  'A flood comes with many patterns, so only the rate limits stop it. The page Operations shows its refusals and regions.'
+
+/** Shared by all requests of this isolate. */
+const detector = new AttackDetector()
+/** Counts all requests as one pattern. */
+const total = new AttackDetector()
+const allowances = new BucketTable(RATE_BUCKETS_MAX)
+const alerts = new BucketTable(PATTERNS_MAX)
+let attackSeenAtMs = Number.NEGATIVE_INFINITY
+
+export function countRequest(exchange: Exchange): void {
+  const { request, response, env } = exchange
+  const requestsMin = attackRequests(request, env)
+  // Status 404 is the usual answer for a record that does not exist. It must neither make nor hide an attack.
+  if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) return
+  const nowMs = Date.now()
+  const isRefused = isCallersFault(response) && !wasOverCap(request)
+  // One customer may have a whole /48 of IPv6.
+  const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
+  const attack = detector.count(patternOf(request), isRefused, requestsMin, nowMs, source)
+  const flood = total.count(ALL, isRefused, FLOOD_FACTOR * requestsMin, nowMs, source)
+  if (attack !== undefined) attackSeenAtMs = nowMs
+  else if (flood === undefined || nowMs - attackSeenAtMs < ATTACK_ALERT_EVERY_MS) return
+  const subject = attack === undefined ? '' : `${attack.route} ${attack.client}`
+  if (!alerts.take(subject, ALERT_RATE, nowMs).ok) return
+  const text = attack === undefined ? FLOOD_TEXT : alertText(attack)
+  raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
+}
+
+export function stampBits(c: EdgeContext): number {
+  const isAttacker = detector.hasAttacks && detector.isAttacker(clientOf(c.req.raw), Date.now())
+  return isAttacker ? STAMP_BITS_MAX : 0
+}
+
+export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
+  const blockedMs = detector.hasAttacks ? detector.blockedForMs(patternOf(c.req.raw), Date.now()) : 0
+  return blockedMs === 0 ? undefined : refuseUnlessExempt(c, Math.min(blockedMs, BLOCKED_RETRY_MS))
+}
+
+async function refuseUnlessExempt(c: EdgeContext, retryAfterMs: number): Promise<Response | undefined> {
+  const { raw, method, path } = c.req
+  // Neither shows a pass. The socket inside a tunnel comes here as a request of its own.
+  if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
+  if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
+  const [, token] = c.req.header('Authorization')?.split(' ') ?? []
+  if (token !== undefined && (await isAdminToken(c, token))) return undefined
+  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) return undefined
+  const message = 'requests like this one are part of an attack; show a pass, or try again later'
+  return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
+}
+
+/** Requests that have no limits, as in development, are no attack. */
+function attackRequests(request: Request, env: Env): number {
+  try {
+    const isLimited = limitedAddress(request, env) !== undefined
+    return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
+  } catch {
+    return ATTACK_REQUESTS.off // A setting is invalid, and the answer names it.
+  }
+}
+
+function isCallersFault(response: Response): boolean {
+  const code = socketRefusalOf(response)
+  if (code !== undefined) return !OWN_FAULTS.includes(code)
+  return response.status >= 400 && response.status < 500
+}
+
+function patternOf(request: Request): Pattern {
+  return { client: clientOf(request), route: ROUTE.exec(request.url)?.[1] ?? 'other paths' }
+}
+
+function clientOf({ cf, headers }: Request): string {
+  const {
+    country = '?',
+    asn = '?',
+    tlsCipher = '?',
+    httpProtocol = '?',
+  } = (cf ?? {}) as Readonly<Record<string, unknown>>
+  const agent = headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
+  return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
+}
+
+/** The attacker chooses the agent. Chat programs show it as code, and it can contain no mention or markup. */
+function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
+  const price = isBlocked ? 'It is blocked for 10 minutes' : 'It must solve the hardest stamps'
+  const state = isNarrow
+    ? 'It has few addresses so far, and their limits stop it'
+    : `${price}. Peers with a pass are exempt`
+  const shown = client.replace(/[^\w .,;()/?-]/g, '?')
+  return `An attack on ${route} comes from \`${shown}\`. ${state}.`
+}

@@ -1,0 +1,63 @@
+// The cap on a network's connections. A full network gives no new passes, and peers that have one still get in.
+
+import {
+  CAP_ALERT_MS,
+  CAP_ALERT_SHARE,
+  SUM_ANSWER_MS,
+  SUM_EVERY_MS,
+  SUM_KEPT_MS,
+  SUMS_MAX,
+} from '../../../protocol/admin/protection/limits.ts'
+import { metricsService } from '../../../protocol/monitoring/service.ts'
+import type { EdgeContext } from '../../core/feature.ts'
+import { type HttpRefusal, Misconfigured } from '../../core/refusal.ts'
+import { within } from '../../core/time-limit.ts'
+import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
+import { protectionSettings } from './settings.ts'
+
+interface Sum {
+  readonly connections: number
+  readonly atMs: number
+  askedAtMs: number
+}
+
+/** By network, the oldest first. Shared by all requests of this isolate. */
+const sums = new Map<string, Sum>()
+const overCap = new WeakSet<Request>()
+
+export const wasOverCap = (request: Request) => overCap.has(request)
+
+export async function admitNewcomer(c: EdgeContext): Promise<HttpRefusal | undefined> {
+  const { CONNECTIONS_MAX: cap } = protectionSettings(c.env)
+  if (cap === 0) return undefined
+  if (reportPeriodMs(c.env) === 0)
+    throw new Misconfigured('CONNECTIONS_MAX counts the reports of rooms, so REPORT_EVERY_MS must not be 0')
+  const connections = await connectionsOf(c, cap)
+  if (connections !== undefined && connections < cap) return undefined
+  overCap.add(c.req.raw)
+  const problem = connections === undefined ? 'cannot count its connections' : 'is full'
+  return [429, 'edge-busy', `this network ${problem}; try again later`, { retryAfterMs: SUM_EVERY_MS }]
+}
+
+/** Returns undefined if the metrics service has not answered recently. */
+async function connectionsOf(c: EdgeContext, cap: number): Promise<number | undefined> {
+  const network = c.get('network')
+  const known = sums.get(network)
+  const usable = known !== undefined && Date.now() - known.atMs < SUM_KEPT_MS ? known : undefined
+  if (usable !== undefined && Date.now() - usable.askedAtMs < SUM_EVERY_MS) return usable.connections
+  if (usable !== undefined) usable.askedAtMs = Date.now()
+  const count = () => metricsService(c.env).connections(network)
+  const connections = (await within(SUM_ANSWER_MS, count).catch(() => undefined))?.value
+  if (connections === undefined) return usable?.connections
+  sums.delete(network)
+  sums.set(network, { connections, atMs: Date.now(), askedAtMs: Date.now() })
+  for (const oldest of sums.keys()) if (sums.size > SUMS_MAX) sums.delete(oldest)
+  if (connections >= cap * CAP_ALERT_SHARE) {
+    const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
+    raiseAlert(
+      { env: c.env, context: c.executionCtx },
+      { name: 'cap', subject: network, text, forMs: CAP_ALERT_MS },
+    )
+  }
+  return connections
+}

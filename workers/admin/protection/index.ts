@@ -1,0 +1,25 @@
+// Protection of the whole edge: lists of addresses, attack patterns, and a cap on connections. Its alerts go through the feature `network`.
+
+import { isAddressAllowed } from '../../../protocol/admin/protection/address-list.ts'
+import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import { countRequest, refuseAttack, stampBits } from './attacks.ts'
+import { admitNewcomer } from './cap.ts'
+import { protectionSettings } from './settings.ts'
+
+export const protection: EdgeFeature = {
+  name: 'protection',
+  settings: PROTECTION_SETTINGS,
+  // Monitoring may come from anywhere.
+  filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),
+  answered: countRequest,
+  stampBits,
+  admitNewcomer,
+}
+
+function refuseAddress(c: EdgeContext): Response | undefined {
+  const { ADDRESSES } = protectionSettings(c.env)
+  if (isAddressAllowed(ADDRESSES, c.req.header('CF-Connecting-IP')?.trim())) return undefined
+  return refuse(c, 403, 'address-denied', 'this edge does not serve your address')
+}

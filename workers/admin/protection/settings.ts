@@ -1,0 +1,15 @@
+// Reads the settings of the protection, and keeps them while they stay the same.
+
+import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
+import { type Given, readSettings } from '../../../protocol/core/settings/setting-types.ts'
+import { memoized } from '../../../protocol/core/settings/settings-cache.ts'
+import type { Env } from '../../core/feature.ts'
+
+type GivenProtection = Given<typeof PROTECTION_SETTINGS>
+
+const read = memoized(['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'], (given: GivenProtection) =>
+  readSettings(PROTECTION_SETTINGS, given),
+)
+
+/** Throws RangeError if a setting is invalid. */
+export const protectionSettings = (env: Env) => read(env as GivenProtection)

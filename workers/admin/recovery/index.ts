@@ -1,0 +1,182 @@
+// Routes for backups: the list of objects that store something, and the pages of each. All need the admin token.
+
+import {
+  BACKED_UP,
+  DRILL_NETWORK,
+  OBJECT_NAME_LENGTH_MAX,
+  PAGE_BYTES_MAX,
+  TIME_TRAVEL_MS,
+} from '../../../protocol/admin/recovery/limits.ts'
+import {
+  type CatalogService,
+  OUTCOMES,
+  type RecoveryQuestion,
+  type StoredObject,
+  storeOf,
+} from '../../../protocol/admin/recovery/pages.ts'
+import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import { readAtMost } from '../../core/request-body.ts'
+import {
+  bytes,
+  count,
+  described,
+  JSON_TYPE,
+  json,
+  list,
+  networkName,
+  object,
+  oneOf,
+  only,
+  text,
+} from '../../core/schema.ts'
+
+type Ask = (question: RecoveryQuestion) => Promise<string | undefined>
+type Objects = Namespace<{ askFeature(feature: 'recovery', question: RecoveryQuestion): ReturnType<Ask> }>
+
+const NO_STORE = { 'Cache-Control': 'no-store' }
+const ofObject = { binding: described('Of its class, in wrangler.toml', text()), name: text() }
+const admin = { access: 'admin', priority: 'critical' } as const
+const done = { 200: json('What happened to the object', object({ outcome: oneOf(OUTCOMES) })) }
+
+export const recovery: EdgeFeature = {
+  name: 'recovery',
+  routes: {
+    'GET /v1/backup/objects': {
+      ...admin,
+      summary: 'List objects that store something, or did in the last 30 days',
+      description:
+        'Ask again with the last object of the answer, until an answer is empty. Without `network`, the list has all networks.',
+      query: {
+        network: networkName,
+        ...ofObject,
+      },
+      answers: { 200: json('The next objects', object({ objects: list(object(ofObject)) })) },
+      handler: listObjects,
+    },
+    'GET /v1/backup/storage': objectRoute(readPage, {
+      summary: 'Read a page of the storage of an object',
+      query: { cursor: described('`next` of the previous page', text()) },
+      answers: { 200: json('A page (protocol/admin/recovery/pages.ts)', { type: 'object' }) },
+    }),
+    'PUT /v1/backup/storage': objectRoute(writePage, {
+      summary:
+        'Write a page into an object. The last page takes effect with all others, and restarts the object',
+      query: {
+        restore: described('A new id for each restore', text()),
+        page: count,
+        last: only('true'),
+        replace: described('Without it, an object that has data keeps it', only('true')),
+      },
+      body: bytes('The `content` of a page. The object checks it', JSON_TYPE),
+      bytesMax: PAGE_BYTES_MAX,
+      answers: done,
+    }),
+    'POST /v1/backup/storage': objectRoute(rewind, {
+      summary: "Set an object back to a time, with Cloudflare's point-in-time recovery",
+      query: { at: described('In ms since 1970', count) },
+      answers: done,
+      errors: { 501: ['unsupported'] },
+    }),
+    'DELETE /v1/backup/storage': objectRoute(erase, {
+      summary: 'Erase an object of a drill',
+      answers: done,
+    }),
+  },
+}
+
+/** The calls pass no circuit breaker, because a restart fails them on purpose. Each takes a new stub, because a restart breaks the old one. */
+function objectRoute(
+  handle: (c: EdgeContext, ask: Ask) => Promise<Response>,
+  route: Omit<Route, 'handler' | 'access'>,
+): Route {
+  const handler = async (c: EdgeContext) => {
+    const { binding = '', name = '' } = c.req.query()
+    if (!isBackedUp(c, { binding, name }) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX)
+      return refuse(
+        c,
+        400,
+        'malformed',
+        'binding and name must be those of an object that this edge backs up',
+      )
+    const objects = Reflect.get(c.get('bareEnv'), binding) as Objects
+    try {
+      return await handle(c, (question) => objects.getByName(name).askFeature('recovery', question))
+    } catch (error) {
+      if (!isInvalid(error)) throw error
+      return refuse(c, 400, 'malformed', `the object refused: ${error.message}`)
+    }
+  }
+  return { ...admin, ...route, query: { ...ofObject, ...route.query }, handler }
+}
+
+/** The catalog may still list objects of a class that a later deploy has deleted. */
+const isBackedUp = (c: EdgeContext, object: StoredObject) =>
+  BACKED_UP.includes(storeOf(object)) &&
+  c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
+
+const isInvalid = (error: unknown): error is Error =>
+  error instanceof RangeError || error instanceof TypeError || error instanceof SyntaxError
+
+async function listObjects(c: EdgeContext): Promise<Response> {
+  const { network, binding, name } = c.req.query()
+  const catalog = bookkeeper<CatalogService>(c.env, 'catalog')
+  for (let after = binding === undefined || name === undefined ? undefined : { binding, name }; ; ) {
+    const listed = await catalog.list(network, after)
+    const objects = listed.filter((each) => isBackedUp(c, each))
+    after = listed.at(-1)
+    if (objects.length > 0 || after === undefined) return c.json({ objects }, 200, NO_STORE)
+  }
+}
+
+async function readPage(c: EdgeContext, ask: Ask): Promise<Response> {
+  const page = await ask({ kind: 'read', cursor: c.req.query('cursor') })
+  return c.body(page ?? '', 200, { ...NO_STORE, 'Content-Type': 'application/json' })
+}
+
+async function writePage(c: EdgeContext, ask: Ask): Promise<Response> {
+  const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
+  const content = await readAtMost(c.req.raw, PAGE_BYTES_MAX)
+  if (content === undefined)
+    return refuse(c, 413, 'too-large', `the body must have at most ${PAGE_BYTES_MAX} bytes`)
+  const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
+  return change(c, ask, { kind: 'write', ...write }, (state) => state === restore)
+}
+
+async function rewind(c: EdgeContext, ask: Ask): Promise<Response> {
+  const toMs = Number(c.req.query('at'))
+  if (!(toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS))
+    return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
+  const restore = crypto.randomUUID()
+  await ask({ kind: 'mark', restore })
+  return change(c, ask, { kind: 'rewind', toMs }, (state) => state !== restore).catch((error) => {
+    if (!/does not implement point-in-time/i.test(String(error))) throw error
+    return refuse(
+      c,
+      501,
+      'unsupported',
+      'only an edge at Cloudflare can go back in time; restore a backup instead',
+    )
+  })
+}
+
+async function erase(c: EdgeContext, ask: Ask): Promise<Response> {
+  if (!DRILL_NETWORK.test(c.req.query('name') ?? ''))
+    return refuse(c, 400, 'malformed', 'only objects of a drill can be erased')
+  return change(c, ask, { kind: 'erase' }, (state) => state === 'empty')
+}
+
+/** An object that restarts cannot answer. So the next instance is asked whether the change was made. */
+async function change(
+  c: EdgeContext,
+  ask: Ask,
+  question: RecoveryQuestion,
+  isMade: (state: string | undefined) => boolean,
+): Promise<Response> {
+  const outcome = await ask(question).catch(async (error) => {
+    if (isInvalid(error) || !isMade(await ask({ kind: 'confirm' }))) throw error
+    return 'restored'
+  })
+  return c.json({ outcome }, 200, NO_STORE)
+}

@@ -1,0 +1,79 @@
+// The routes of an application's `partyserver` classes, for unmodified partysocket clients. docs/compat/parties.md shows their use.
+// Only the bindings in `edge({ parties })` are served. partyserver's own router serves every binding, and would expose those of the edge.
+
+import { userJson } from '../../../protocol/core/access/access.ts'
+import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
+import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
+import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
+import { type CompatObjects, refuseIfFull } from '../../core/routes/compat-socket.ts'
+import { SOCKET } from '../../core/routes/socket.ts'
+import { described, roomName, text } from '../../core/schema.ts'
+
+/** The application reads `{ userId, claims }` from this query parameter. */
+const USER_PARAMETER = 'waypostUser'
+/** partyserver trusts these headers, and passes `x-partykit-props` to `onStart`. */
+const ROUTER_HEADERS = ['x-partykit-props', 'x-partykit-room', 'x-partykit-jurisdiction']
+
+export const parties: EdgeFeature = {
+  name: 'parties',
+  configure: (classes) => ({ ...parties, routes: partyRoutes(Object.keys(classes as object)) }),
+}
+
+function partyRoutes(bindings: readonly string[]): Routes {
+  const bindingOf = new Map(bindings.map((binding) => [serverNameOf(binding), binding]))
+  const route: Route = {
+    summary: "Reach a room of the application's partyserver class",
+    access: { compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}` },
+    network: () => DEFAULT_NETWORK,
+    priority: 'normal',
+    path: { server: described('The binding of the class, in kebab case', text()), room: roomName },
+    query: { token: described('On a closed edge: an access token', text()) },
+    answers: { 101: SOCKET, 200: { description: "The application's answer" } },
+    errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
+    socketRefusal: 'close',
+    handler: (c) => passToParty(c, bindingOf),
+  }
+  // The wildcard also matches the room's own path.
+  const methods = ['GET', 'POST', 'PUT', 'DELETE']
+  return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
+}
+
+/** As in partyserver: `GameRoom` and `GAME_ROOM` are `game-room`. */
+function serverNameOf(binding: string): string {
+  const words = binding === binding.toUpperCase() ? binding : binding.replace(/(?!^)[A-Z]/g, '-$&')
+  return words.toLowerCase().replaceAll('_', '-')
+}
+
+/** partyserver names an object by the undecoded segment. The same name finds the data that it has stored. */
+const objectNameOf = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
+
+async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string>): Promise<Response> {
+  const { server = '' } = c.req.param()
+  const binding = bindingOf.get(server)
+  if (binding === undefined)
+    return refuse(
+      c,
+      404,
+      'not-found',
+      `unknown party; set the option party to ${[...bindingOf.keys()].join(' or ')}`,
+    )
+  const objects = Reflect.get(c.env, binding) as CompatObjects | undefined
+  if (objects === undefined)
+    throw new Misconfigured(`add the Durable Object binding ${binding} to your wrangler configuration`)
+  const answer = await objects
+    .getByName(objectNameOf(c))
+    .fetch(partyRequest(c.req.raw, server, c.get('compat')))
+  return isUpgrade(c.req.raw) ? refuseIfFull(c, answer) : answer
+}
+
+function partyRequest(original: Request, server: string, { client, access }: AdmittedClient): Request {
+  const url = new URL(original.url)
+  setSocketCaller(url, client)
+  if (access === undefined) url.searchParams.delete(USER_PARAMETER)
+  else url.searchParams.set(USER_PARAMETER, userJson(access))
+  const request = new Request(url, original)
+  for (const name of ROUTER_HEADERS) request.headers.delete(name)
+  request.headers.set('x-partykit-namespace', server)
+  return request
+}

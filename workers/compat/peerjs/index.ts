@@ -1,0 +1,83 @@
+// The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md shows their use.
+
+import { PEERJS_ID_LENGTH_MAX } from '../../../protocol/compat/peerjs/limits.ts'
+import {
+  isPeerjsId,
+  PEERJS_DEFAULT_KEY,
+  PEERJS_ID_HEADER,
+  PEERJS_OWNER_HEADER,
+  peerjsError,
+  peerjsShardOf,
+} from '../../../protocol/compat/peerjs/signals.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
+import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
+import { SOCKET } from '../../core/routes/socket.ts'
+import { described, json, networkName, object, text } from '../../core/schema.ts'
+
+interface Bindings extends Env {
+  readonly PEERJS_SHARDS: CompatObjects
+}
+
+export const peerjs: EdgeFeature = {
+  name: 'peerjs',
+  objects: { PEERJS_SHARDS: 'PeerjsShard' },
+  routes: {
+    'GET /compat/peerjs': {
+      summary: 'Check that this edge is a PeerServer',
+      access: 'public',
+      answers: { 200: json('Its name', object({ name: text() })) },
+      handler: (c) => c.json({ name: 'PeerJS server of Waypost' }),
+    },
+    'GET /compat/peerjs/:key/id': {
+      summary: 'Get a random id for a PeerJS client',
+      access: 'public',
+      priority: 'high',
+      path: { key: described('Ignored', text()) },
+      answers: { 200: { description: 'The id', content: { 'text/plain': text() } } },
+      handler: (c) => c.text(crypto.randomUUID(), 200, { 'Cache-Control': 'no-store' }),
+    },
+    'GET /compat/peerjs/peerjs': {
+      summary: 'Open the WebSocket of a PeerJS client',
+      access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}` },
+      network: networkOf,
+      priority: 'high',
+      query: {
+        key: described('The network. `peerjs` means `default`', networkName),
+        id: text(),
+        token: described('Owns the id. On a closed edge: an access token', text()),
+      },
+      answers: { 101: SOCKET },
+      errors: { 426: ['upgrade-required'] },
+      socketRefusal: peerjsError,
+      handler: openSocket,
+    },
+  },
+}
+
+function networkOf(c: EdgeContext): string {
+  const key = c.req.query('key') ?? PEERJS_DEFAULT_KEY
+  return key === PEERJS_DEFAULT_KEY ? DEFAULT_NETWORK : key
+}
+
+async function openSocket(c: EdgeContext): Promise<Response> {
+  const { id, token } = c.req.query()
+  if (!isPeerjsId(id) || !token)
+    return refuse(
+      c,
+      400,
+      'bad-request',
+      `expected a token, and an id of up to ${PEERJS_ID_LENGTH_MAX} characters`,
+    )
+  // A user keeps its id with a new token.
+  const userId = c.get('compat').access?.userId
+  const owner = utf8(userId === undefined ? `token ${token}` : `user ${userId}`)
+  const digest = await crypto.subtle.digest('SHA-256', new Uint8Array(owner))
+  return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardOf(id)}`, {
+    [PEERJS_ID_HEADER]: id,
+    [PEERJS_OWNER_HEADER]: toBase64url(new Uint8Array(digest)),
+  })
+}

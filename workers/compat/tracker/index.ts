@@ -1,0 +1,44 @@
+// The route of the WebTorrent tracker. docs/compat/tracker.md shows its use.
+
+import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
+import { shardOf } from '../../../protocol/core/names.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
+import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
+import { SOCKET } from '../../core/routes/socket.ts'
+import { described, networkName, text } from '../../core/schema.ts'
+
+interface Bindings extends Env {
+  readonly TRACKERS: CompatObjects
+  readonly TRACKER_SHARDS?: string | number
+}
+
+export const tracker: EdgeFeature = {
+  name: 'tracker',
+  objects: { TRACKERS: 'Tracker' },
+  settings: {
+    TRACKER_SHARDS,
+  },
+  routes: {
+    'GET /compat/tracker': {
+      summary: 'Open the WebSocket of a WebTorrent tracker',
+      access: { compatRoom: () => 'compat/tracker' },
+      priority: 'high',
+      query: { network: networkName, token: described('On a closed edge: an access token', text()) },
+      answers: { 101: SOCKET },
+      errors: { 426: ['upgrade-required'] },
+      socketRefusal: 'close',
+      handler: openSocket,
+    },
+  },
+}
+
+async function openSocket(c: EdgeContext): Promise<Response> {
+  const env = c.env as Bindings
+  const { client } = c.get('compat')
+  // All sockets of an address go to one object, which can then limit their number.
+  const shard = shardOf(
+    client.address ?? crypto.randomUUID(),
+    TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS),
+  )
+  return passSocket(c, env.TRACKERS, `${shard}`)
+}

@@ -1,0 +1,27 @@
+// The signaling server for unmodified y-webrtc clients: docs/compat/y-webrtc.md.
+
+import type { EdgeFeature, Env } from '../../core/feature.ts'
+import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
+import { networkName, text } from '../../core/schema.ts'
+
+interface Bindings extends Env {
+  readonly Y_WEBRTC_HUBS: CompatObjects
+}
+
+export const yWebrtc: EdgeFeature = {
+  name: 'y-webrtc',
+  objects: { Y_WEBRTC_HUBS: 'YWebrtcHub' },
+  routes: {
+    'GET /compat/y-webrtc': {
+      summary: 'Open the signaling socket of a y-webrtc client',
+      access: { compatRoom: () => 'compat/y-webrtc' },
+      priority: 'high',
+      query: { network: networkName, token: text() },
+      answers: { 101: { description: 'The socket' } },
+      errors: { 426: ['upgrade-required'] },
+      // The client reconnects without a delay if its socket was open for a moment.
+      socketRefusal: 'status',
+      handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
+    },
+  },
+}

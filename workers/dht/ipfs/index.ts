@@ -1,0 +1,213 @@
+// The Delegated Routing V1 HTTP API. With it, an unmodified Helia or js-libp2p uses this DHT as its router. Paths,
+// field names and statuses are those of the specification.
+
+import { base58btc } from 'multiformats/bases/base58'
+import { decode } from 'multiformats/hashes/digest'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
+import {
+  DHT_CLOSEST_MAX,
+  DHT_IPNS_BYTES_MAX,
+  DHT_PROVIDERS_ANSWERED_MAX,
+} from '../../../protocol/dht/limits.ts'
+import { readIpns } from '../../../protocol/dht/records/ipns.ts'
+import type { ShardRequest } from '../../../protocol/dht/types.ts'
+import { admissionContext, passCheck } from '../../core/admission-context.ts'
+import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
+import { refuse } from '../../core/refusal.ts'
+import { regionOf } from '../../core/region.ts'
+import { readAtMost } from '../../core/request-body.ts'
+import { type Body, bytes, described, JSON_TYPE, list, networkName, object, text } from '../../core/schema.ts'
+import { askShards, cidOf, namedKey, withSource } from '../index.ts'
+import { verifyIpns } from './ipns.ts'
+import { answerPeers, NDJSON, type PeerEntry, peerEntry, RoutedPeer } from './peers.ts'
+
+const LIBP2P_KEY = 0x72
+const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
+
+const query = { network: networkName }
+const filters = {
+  ...query,
+  'filter-addrs': described(
+    'Protocols that addresses must have, or with `!` must not, separated by commas',
+    text(),
+  ),
+  'filter-protocols': described('Protocols of which a peer must have one, separated by commas', text()),
+}
+const peers = (field: string): Body => ({
+  description: 'Peers with their addresses',
+  content: { [JSON_TYPE]: object({ [field]: list(RoutedPeer) }), [NDJSON]: RoutedPeer },
+})
+const key = described('A CID or a PeerId', text())
+const name = described('The name of an IPNS record: the CID of a libp2p key', text())
+
+export const ipfs: EdgeFeature = {
+  name: 'ipfs',
+  routes: {
+    'GET /routing/v1/providers/:cid': {
+      summary: 'Find the providers of a CID',
+      access: { right: 'dht', anonymous: true },
+      path: { cid: described('A CID', text()) },
+      query: filters,
+      answers: { 200: peers('Providers') },
+      errors: { 422: ['unprocessable'] },
+      handler: findProviders,
+    },
+    'GET /routing/v1/peers/:peer': {
+      summary: 'Find the addresses of a peer',
+      access: { right: 'dht', anonymous: true },
+      path: { peer: described('A PeerId, as a CID or in base58', text()) },
+      query: filters,
+      answers: { 200: peers('Peers') },
+      errors: { 422: ['unprocessable'] },
+      handler: findPeer,
+    },
+    'GET /routing/v1/dht/closest/peers/:key': {
+      summary: 'Find the announced peers that are closest to a key',
+      access: { right: 'dht', anonymous: true },
+      path: { key },
+      query: filters,
+      answers: { 200: peers('Peers') },
+      errors: { 422: ['unprocessable'] },
+      handler: findClosestPeers,
+    },
+    'GET /routing/v1/ipns/:name': {
+      summary: 'Resolve an IPNS name',
+      access: { right: 'dht', anonymous: true },
+      path: { name },
+      query,
+      answers: { 200: bytes('The record', IPNS_TYPE) },
+      errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
+      handler: getIpns,
+    },
+    'PUT /routing/v1/ipns/:name': {
+      summary: 'Publish an IPNS name',
+      access: { right: 'dht', anonymous: true },
+      path: { name },
+      query,
+      body: bytes('The record', IPNS_TYPE),
+      answers: { 200: { description: 'It is stored' } },
+      errors: {
+        409: ['stale'],
+        415: ['unsupported-media-type'],
+        422: ['unprocessable'],
+        503: ['busy'],
+        507: ['over-quota'],
+      },
+      handler: putIpns,
+    },
+  },
+}
+
+const refuseBadKey = (c: EdgeContext) =>
+  refuse(c, 422, 'unprocessable', 'the path must end with a CID that this DHT can store')
+const refuseFailure = (c: EdgeContext) => refuse(c, 500, 'internal', 'the DHT did not answer; try again')
+
+async function findProviders(c: EdgeContext): Promise<Response> {
+  const named = namedKey(c.req.param('cid') ?? '')
+  if (named === undefined) return refuseBadKey(c)
+  const near = regionOf(c.req.raw)
+  const [answer] = await askShards(c, [
+    { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...named },
+  ])
+  if (answer?.kind !== 'providers') return refuseFailure(c)
+  const found = answer.providers.map(({ peer }) => peer)
+  return answerPeers(c, 'Providers', await entriesOf(c, found))
+}
+
+async function findPeer(c: EdgeContext): Promise<Response> {
+  const text = c.req.param('peer') ?? ''
+  const key = namedKey(text)?.key
+  // Most peers of IPFS have an id that this DHT cannot store. So they are valid, and unknown.
+  if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
+  const [answer] = await askShards(c, [{ kind: 'get', key, of: 'signed' }])
+  if (answer?.kind === 'nothing') return answerPeers(c, 'Peers', [])
+  return answer?.kind === 'record'
+    ? answerPeers(c, 'Peers', [peerEntry(key, answer.bytes)])
+    : refuseFailure(c)
+}
+
+/** Returns the multihash of an IPNS name or a PeerId, or undefined if the text is not the CID of a libp2p key. */
+function nameOf(text: string): Uint8Array | undefined {
+  const cid = cidOf(text)
+  return cid?.code === LIBP2P_KEY ? cid.multihash.bytes : undefined
+}
+
+/** Returns true for the CID of a libp2p key, and for its multihash in base58. */
+function isPeerOfIpfs(text: string): boolean {
+  if (nameOf(text) !== undefined) return true
+  try {
+    decode(base58btc.baseDecode(text))
+    return true
+  } catch {
+    return false
+  }
+}
+
+async function findClosestPeers(c: EdgeContext): Promise<Response> {
+  const target = namedKey(c.req.param('key') ?? '')?.key
+  if (target === undefined) return refuseBadKey(c)
+  const [answer] = await askShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
+  if (answer?.kind !== 'closest') return refuseFailure(c)
+  const entries = answer.records.map(({ key, bytes }) => peerEntry(key, bytes))
+  return answerPeers(c, 'Peers', entries)
+}
+
+async function getIpns(c: EdgeContext): Promise<Response> {
+  const name = nameOf(c.req.param('name') ?? '')
+  if (name === undefined) return refuseBadKey(c)
+  const { hash } = await passCheck(c.env)
+  const [answer] = await askShards(c, [{ kind: 'get', key: await ipnsKey(hash, name), of: 'signed' }])
+  if (answer?.kind === 'nothing')
+    return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
+  const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
+  if (answer?.kind !== 'record' || found === undefined) return refuseFailure(c)
+  const seconds = Math.max(0, Math.min(60, Math.floor((answer.expiresAtMs - Date.now()) / 1_000)))
+  const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}`, Vary: 'Accept' }
+  return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
+}
+
+/** The record proves that its sender has the key of the name, so no pass is needed. */
+async function putIpns(c: EdgeContext): Promise<Response> {
+  const name = nameOf(c.req.param('name') ?? '')
+  if (name === undefined) return refuseBadKey(c)
+  if (c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() !== IPNS_TYPE)
+    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${IPNS_TYPE}`)
+  const body = await readAtMost(c.req.raw, DHT_IPNS_BYTES_MAX)
+  if (body === undefined)
+    return refuse(c, 413, 'too-large', `the record must have at most ${DHT_IPNS_BYTES_MAX} bytes`)
+  const { hash } = await admissionContext(c.env)
+  const record = await verifyIpns(hash, name, body)
+  if (record === undefined)
+    return refuse(
+      c,
+      422,
+      'unprocessable',
+      'the record is malformed, expired, or not signed by the key of the name',
+    )
+  const [answer] = await askShards(c, [await withSource(c, { kind: 'put', record, owner: undefined })])
+  if (answer?.kind === 'stored') return c.body(null, 200)
+  if (answer?.kind !== 'refused') return refuseFailure(c)
+  const { reason, retryAfterMs } = answer
+  const status = REFUSAL_STATUS[reason] ?? 422
+  return refuse(c, status, status === 422 ? 'unprocessable' : reason, `the record is not stored: ${reason}`, {
+    retryAfterMs,
+  })
+}
+
+const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
+  stale: 409,
+  'rate-limited': 429,
+  internal: 500,
+  busy: 503,
+  'over-quota': 507,
+}
+
+/** Adds the addresses that each peer announced. One call asks for all of them. */
+async function entriesOf(c: EdgeContext, peers: readonly Uint8Array[]): Promise<readonly PeerEntry[]> {
+  const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
+  const answers = await askShards(c, requests)
+  return peers.map((peer, i) => {
+    const answer = answers[i]
+    return peerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)
+  })
+}

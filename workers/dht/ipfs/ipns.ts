@@ -1,0 +1,31 @@
+// Verifies IPNS names. The library is loaded with the first record, because most edges never get one.
+
+import type { Hash } from '../../../protocol/core/crypto/suite.ts'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
+import { encodeIpns } from '../../../protocol/dht/records/ipns.ts'
+import type { IpnsRecord, Verified } from '../../../protocol/dht/types.ts'
+
+/** Returns undefined if the record is malformed, expired, or not signed by the key of the name. */
+export async function verifyIpns(
+  hash: Hash,
+  name: Uint8Array,
+  record: Uint8Array,
+): Promise<Verified<IpnsRecord> | undefined> {
+  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
+    await Promise.all([import('ipns/validator'), import('ipns'), import('multiformats/hashes/digest')])
+  try {
+    await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
+    const { sequence, validity } = unmarshalIPNSRecord(record)
+    const bytes = encodeIpns({ name, record })
+    return {
+      kind: 'ipns',
+      key: await ipnsKey(hash, name),
+      sequence,
+      digest: await hash.sha256(bytes),
+      expiresAtMs: Date.parse(validity),
+      bytes,
+    } as Verified<IpnsRecord>
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,156 @@
+// Changes of a network as server-sent events. The Worker compares what it sees every few seconds, while a client
+// reads. So a watcher keeps no Durable Object awake.
+
+import type { Listing } from '../../protocol/admin/blacklist/types.ts'
+import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
+import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { blacklistOf } from '../admin/blacklist/index.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { networkName, text } from '../core/schema.ts'
+import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
+import { countStream } from './stream-limit.ts'
+import { sharedTopology } from './topology.ts'
+
+const RETRY_MS = 3_000
+/** The stream compares snapshots at most this often, however short the reporting period is. */
+const WATCH_EVERY_MIN_MS = 1_000
+/** Peers whose joins and leaves a stream reports. */
+const WATCH_PEERS_MAX = 500
+
+const EVENTS = `${WHO_SEES}
+
+The edge looks every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
+browsers then reconnect. Ids of events count from 1 in each stream. Data is JSON:
+
+- \`health\`: first, and whenever it changes. As in GET /network/health, without \`mail\` and \`history\`
+- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, of at most ${WATCH_PEERS_MAX} peers
+- \`refusals\`: new refusals by code
+- \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
+
+Callers that see only totals get \`health\` and \`refusals\`. A stream counts as a socket for \`RATE_CONNECTIONS\`.`
+
+export const eventRoutes: Routes = {
+  'GET /network/events': {
+    summary: 'Follow the changes of a network as server-sent events',
+    access: 'viewerIfClosed',
+    description: EVENTS,
+    query: { network: networkName },
+    answers: { 200: { description: 'The stream', content: { 'text/event-stream': text() } } },
+    errors: ADMIN_ERRORS,
+    handler: networkEvents,
+  },
+}
+
+async function networkEvents(c: EdgeContext): Promise<Response> {
+  const maySee = await maySeePeers(c)
+  if (maySee instanceof Response) return maySee
+  const counted = countStream(c)
+  if ('retryAfterMs' in counted)
+    return refuse(
+      c,
+      429,
+      'rate-limited',
+      'too many event streams from this address; try again later',
+      counted,
+    )
+  return c.body(watch({ c, maySee }, counted.release), 200, {
+    'Content-Type': 'text/event-stream; charset=utf-8',
+    'Cache-Control': 'no-store',
+    'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
+  })
+}
+
+interface WatchedNetwork {
+  readonly c: EdgeContext
+  /** Includes peers and the blacklist. */
+  readonly maySee: boolean
+}
+
+interface Snapshot {
+  readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
+  /** The regions of peers, by PeerId. */
+  readonly peers: ReadonlyMap<string, string>
+  readonly listed: ReadonlyMap<string, Listing>
+}
+
+/** Asks for changes only while a client reads. */
+function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uint8Array> {
+  const encoder = new TextEncoder()
+  const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
+  const endAtMs = Date.now() + WATCH_FOR_MS
+  let events = 0
+  let before: Snapshot | undefined
+  let gone: (() => void) | undefined
+  let ended = false
+  const formatEvent = (event: string, data: unknown) =>
+    `id: ${++events}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
+  return new ReadableStream<Uint8Array>(
+    {
+      async pull(controller) {
+        const first = before === undefined
+        if (!first)
+          await pause(everyMs, (stop) => {
+            gone = stop
+          })
+        if (ended) return
+        if (Date.now() >= endAtMs) return controller.close()
+        const now = await look(watched)
+        if (ended) return
+        const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
+        before = now
+        // Sends a comment if nothing changed, because only a write shows that the client is gone.
+        const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
+        controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
+      },
+      cancel() {
+        ended = true
+        release()
+        gone?.()
+      },
+    },
+    { highWaterMark: 0 },
+  )
+}
+
+async function look({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
+  const network = c.get('network')
+  const { mail: _, history: __, ...health } = (await statusOf(c, network)).health
+  const peers = maySee ? (await sharedTopology(c, WATCH_PEERS_MAX)).peers : []
+  const listings = maySee ? await blacklistOf(c, network).listings() : []
+  return {
+    health: { network, ...health },
+    peers: new Map(peers.map(({ id, region }) => [id, region])),
+    listed: new Map(listings.map((listing) => [listing.id as string, listing])),
+  }
+}
+
+type Change = readonly [event: string, data: unknown]
+
+function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
+  if (before === undefined) return [['health', now.health]]
+  const [was, is] = [before, now].map(({ health }) => JSON.stringify({ ...health, atMs: 0 }))
+  const events: Change[] = was === is ? [] : [['health', now.health]]
+  for (const [id, region] of now.peers)
+    if (!before.peers.has(id)) events.push(['peer-joined', { id, region }])
+  for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
+  for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
+  for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
+  // A count that has fallen only means that old refusals have left the window.
+  const more = Object.entries(now.health.refusals)
+    .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
+    .filter(([, count]) => count > 0)
+  if (more.length > 0) events.push(['refusals', Object.fromEntries(more)])
+  return events
+}
+
+/** Resolves after this time, or earlier if the function is called that `stoppable` gets. */
+function pause(ms: number, stoppable: (stop: () => void) => void): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms)
+    stoppable(() => {
+      clearTimeout(timer)
+      resolve()
+    })
+  })
+}

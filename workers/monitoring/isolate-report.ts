@@ -1,0 +1,81 @@
+// Counts the requests of this isolate by region and cause, and reports them to the metrics service together with the direct attempts that
+// clients have reported. An isolate may be evicted after any request, so the first request that has something to report stays alive
+// through `waitUntil` for a while, and then sends everything that has been collected. No response waits for that.
+
+import { addMetric } from '../../protocol/core/metrics.ts'
+import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
+import type { Raised } from '../../protocol/monitoring/alerts.ts'
+import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
+import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
+import { metricsService } from '../../protocol/monitoring/service.ts'
+import type { Env, Exchange } from '../core/feature.ts'
+import { unreported } from '../core/metrics/counters.ts'
+import { failedRouteOf } from '../core/metrics/middleware.ts'
+import { wasRefused } from '../core/refusal.ts'
+import { regionOf } from '../core/region.ts'
+import { sleep } from '../core/time-limit.ts'
+
+/** Cloudflare ends `waitUntil` 30 s after the response, which leaves 10 s for the call. A short reporting period shortens this wait. */
+export const FLUSH_AFTER_MS = 20_000
+/** Requests to these paths are counted, but cause no report of their own. Otherwise watching an idle edge would write rows. */
+const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
+
+/** Shared by all requests of this isolate. */
+export const directAttempts = { waiting: [] as Attempt[], hopeless: kindsByProvider([]) }
+/** When the next report is due, or 0 if there is nothing to report. */
+let flushAtMs = 0
+
+/** Raises an alert for another feature. It is lost if the service does not answer, so callers repeat it while its cause lasts. */
+export function raiseAlert({ env, context }: Pick<Exchange, 'env' | 'context'>, alert: Raised): void {
+  context.waitUntil(
+    metricsService(env)
+      .raiseAlert(alert)
+      .catch(() => {}),
+  )
+}
+
+export function countExchange({ request, response, env, context }: Exchange): void {
+  const { counts } = unreported
+  const region = regionOf(request) || 'unknown'
+  const failedRoute = failedRouteOf(request)
+  addMetric(counts, `requests ${region}`)
+  if (failedRoute !== undefined || response.status === 503) {
+    addMetric(counts, `errors ${region}`)
+    addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
+  }
+  // Only accepted sockets count for latency. So each user counts about once, and a flood does not.
+  if (response.status === 101 && !wasRefused(response)) {
+    addMetric(counts, `joins ${region}`)
+    const { clientTcpRtt, clientQuicRtt } = (request.cf ?? {}) as Readonly<Record<string, unknown>>
+    const rttMs = clientTcpRtt || clientQuicRtt
+    if (typeof rttMs === 'number') addRoundTrip(counts, 'edgeRtt', region, rttMs)
+  }
+  // A flush that is overdue belongs to a request that the platform has ended.
+  if (Date.now() <= flushAtMs || MONITORING.test(request.url)) return
+  const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
+  if (waitMs === 0) return
+  const atMs = Date.now() + waitMs
+  flushAtMs = atMs
+  context.waitUntil(sleep(waitMs).then(() => (flushAtMs === atMs ? flushMetrics(env) : undefined)))
+}
+
+/** Sends the report now. If that fails, its counts are lost, because the service may have stored them already. */
+export async function flushMetrics(env: Env): Promise<void> {
+  if (flushAtMs === 0) return
+  flushAtMs = 0
+  const { counts } = unreported
+  unreported.counts = {}
+  const pairs = await metricsService(env)
+    .reportIsolate(counts, directAttempts.waiting.splice(0))
+    .catch(() => [])
+  directAttempts.hopeless = kindsByProvider(pairs)
+}
+
+/** Returns how often clients and rooms report, or 0 if they never do. */
+export function reportPeriodMs(env: Env): number {
+  try {
+    return reportEveryMs(env as ReportSettings)
+  } catch {
+    return 0 // The setting is invalid, and every response already says so.
+  }
+}
