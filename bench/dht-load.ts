@@ -1,11 +1,11 @@
 // The DHT of both servers behind one interface: values of 1 KiB, read and written over HTTP.
 
 import { createHash } from 'node:crypto'
-import { type Identity, identityFromSeed } from '../protocol/core/crypto/identity.ts'
 import { platformSuite } from '../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { concat } from '../protocol/core/crypto/suite.ts'
-import { peerIdText } from '../protocol/core/peer-id.ts'
+import { type Identity, identityFromSeed } from '../protocol/core/identity/keys.ts'
+import { peerIdText } from '../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../protocol/dht/crypto/provider-list.ts'
 import { encodeValue } from '../protocol/dht/records/value.ts'
 import { SHARD_CALL_REQUESTS_MAX } from '../protocol/dht/shard/limits.ts'

@@ -1,7 +1,7 @@
 // The cost of choosing a server by rendezvous hashing, compared with a random choice. Also simulates how evenly
 // 30,000 clients spread over relays that they choose by score, with test/core/load-balancing/.
 
-import { rendezvousOrder } from '../protocol/core/rendezvous-hash.ts'
+import { rendezvousOrder } from '../protocol/core/base/rendezvous-hash.ts'
 import { Crowd } from '../test/core/load-balancing/clients.ts'
 import { type Benchmark, type Effort, inTurns, QUICK, type Row, row } from './benchmark.ts'
 

@@ -3,10 +3,10 @@
 // clients. The bare one gets the same envelopes, without a proof.
 
 import { createHash, createHmac } from 'node:crypto'
+import { toBase64url } from '../protocol/core/base/base64url.ts'
+import { Writer } from '../protocol/core/base/bytes.ts'
 import { concat } from '../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../protocol/core/wire/base64url.ts'
 import { framesOf } from '../protocol/core/wire/batch.ts'
-import { Writer } from '../protocol/core/wire/bytes.ts'
 import { WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { ACCESS } from '../protocol/mail/crypto/labels.ts'
 import { dayOf } from '../protocol/mail/crypto/put-proof.ts'

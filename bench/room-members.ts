@@ -2,7 +2,7 @@
 // protocol, and report the bytes that they have read. The bare room gets the same frames.
 
 import { randomBytes } from 'node:crypto'
-import { READ_REPORT_BYTES } from '../protocol/core/room/limits.ts'
+import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
 import { framesOf } from '../protocol/core/wire/batch.ts'
 import { decode, encode } from '../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'

@@ -1,9 +1,9 @@
 // One relay object of a topic with 5,000 sockets, beside a bare object that writes the same bytes to as many.
 
 import { randomBytes } from 'node:crypto'
-import { identityFromSeed } from '../protocol/core/crypto/identity.ts'
 import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
+import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { type SpeakerKey, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'

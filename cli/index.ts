@@ -3,7 +3,7 @@
 
 import { extname } from 'node:path'
 import { parseArgs } from 'node:util'
-import { VERSION } from '../protocol/core/version.ts'
+import { VERSION } from '../protocol/core/base/version.ts'
 import { CommandError } from './command-error.ts'
 import { EXAMPLES } from './examples.ts'
 import { Project } from './project.ts'

@@ -2,8 +2,8 @@
 
 import type { Identities } from './core/api/types.ts'
 
-export { type ErrorCode, WaypostError } from '../protocol/core/errors.ts'
-export { VERSION as version } from '../protocol/core/version.ts'
+export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
+export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
 export type {
   ByteStream,

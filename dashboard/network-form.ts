@@ -1,6 +1,6 @@
 // Which network the pages show. The address names it after the page, so a link or a reload shows the same one.
 
-import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/names.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/base/names.ts'
 import { find, make, setText } from './dom.ts'
 import { addressOf, type PageName } from './router.ts'
 

@@ -1,6 +1,6 @@
 // Checks [vars] of a configuration file: valid settings, and no secrets.
 
-import { problemsIn, type SettingTable } from '../protocol/core/settings/setting-types.ts'
+import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
 import { withCore } from '../workers/core/index.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
 import { TWO_TURN_SERVICES } from '../workers/core/settings/settings.ts'

@@ -1,12 +1,12 @@
 // The cryptography of two peers: handshakes, then records. It is split into stages, so that each side can be timed
 // alone. A stage runs for a whole batch. Runs in Node and in a page.
 
-import type { Initiator } from '../../protocol/core/crypto/handshake/initiator.ts'
-import type { Responder } from '../../protocol/core/crypto/handshake/responder.ts'
-import type { Session } from '../../protocol/core/crypto/handshake/session.ts'
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
-import { RecordLayer } from '../../protocol/core/crypto/records/record-layer.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
+import type { Initiator } from '../../protocol/core/session/handshake/initiator.ts'
+import type { Responder } from '../../protocol/core/session/handshake/responder.ts'
+import type { Session } from '../../protocol/core/session/handshake/session.ts'
+import { RecordLayer } from '../../protocol/core/session/records/record-layer.ts'
 import { dial, identityNo, listen, NOW } from '../../test/core/handshake/peer-pair.ts'
 
 /** Each operation is a row of the result: the work of one side from beginning to end. */

@@ -1,6 +1,6 @@
 // The public types of `waypost/agreement`.
 
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Closable, Limits, On, PeerId } from '../core/api/types.ts'
 
 export interface AgreementOptions<Value = unknown> extends Limits {

@@ -2,7 +2,7 @@
 
 import { decodeEdgeFrame, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import type { EdgeDirectory } from '../core/edge/edge-access.ts'
 import { SocketRunner } from '../core/edge/socket-runner.ts'

@@ -2,10 +2,10 @@
 
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lateError } from '../../protocol/core/late-errors.ts'
 import { configure } from '../connections/index.ts'
 import type { Room, Waypost } from '../core/api/types.ts'
 import { openSuite } from '../core/crypto-suite.ts'

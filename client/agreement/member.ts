@@ -15,7 +15,7 @@ import {
   type Message,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
-import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
+import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { type Storage, storageBelow } from '../core/identity/storage.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'

@@ -2,8 +2,8 @@
 
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../protocol/compute/limits.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 
 /** Returns a copy, because the application may change its array during the call. */

@@ -8,10 +8,10 @@ import {
   CHECKPOINTS_BYTES_MAX,
   KEEP_MS,
 } from '../../protocol/compute/limits.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lateError } from '../../protocol/core/late-errors.ts'
-import { equalBytes, utf8, Writer } from '../../protocol/core/wire/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import type { Limits, Transfer, Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'

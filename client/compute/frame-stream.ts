@@ -2,7 +2,7 @@
 
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { FRAME_BYTES_MAX } from '../../protocol/compute/limits.ts'
-import { WireError, Writer } from '../../protocol/core/wire/bytes.ts'
+import { WireError, Writer } from '../../protocol/core/base/bytes.ts'
 
 const NO_DATA = new Uint8Array()
 

@@ -1,7 +1,7 @@
 // `waypost/compute`: the pages of a room average vectors, share out tasks, and keep checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { yieldToChat } from '../connections/index.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Room } from '../core/api/types.ts'

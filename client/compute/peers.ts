@@ -10,9 +10,9 @@ import {
   PEERS_MAX,
   WORKERS_MAX,
 } from '../../protocol/compute/limits.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lacks } from '../../protocol/core/room-client/roster.ts'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
 import { contactOf } from '../core/api/room-peer.ts'

@@ -1,8 +1,8 @@
 // The results of an unfinished job on this device, so that `map` goes on after a reload.
 
 import { JOB_KEPT_MS } from '../../protocol/compute/limits.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { Storage } from '../core/identity/storage.ts'
 import { hashOf } from './calls.ts'

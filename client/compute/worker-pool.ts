@@ -8,7 +8,7 @@ import {
   QUEUED_TASKS_MAX,
   WORKER_START_MS,
 } from '../../protocol/compute/limits.ts'
-import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
 import type { Peers } from './peers.ts'
 

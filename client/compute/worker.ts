@@ -1,7 +1,7 @@
 // `waypost/compute/worker`: runs tasks inside a Web Worker. Peers name a task and send its input, never code.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 
 /** TypeScript lets a method, unlike a function, declare a narrower input. */
 interface Task {

@@ -2,7 +2,7 @@
 
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { To } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { PeerId, Tab } from '../core/types.ts'

@@ -3,8 +3,8 @@
 
 import { keyOf } from '../../protocol/connections/frames.ts'
 import type { Member } from '../../protocol/connections/topology/types.ts'
-import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/origin.ts'
-import type { KnownMember } from '../../protocol/core/room-client/roster.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { nowMs, oncePerMicrotask } from '../core/machine-runner.ts'
 import type { SelectiveRoom } from '../core/room/selective-room.ts'

@@ -3,7 +3,7 @@
 import { keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
-import { GROUP_PREFIX } from '../../protocol/core/origin.ts'
+import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'

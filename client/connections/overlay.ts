@@ -11,9 +11,9 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
-import { DATAGRAM_BYTES_MAX } from '../../protocol/core/negotiation/limits.ts'
-import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
+import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { MachineRunner, nowMs } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'

@@ -1,7 +1,7 @@
 // The parts that `connect()` opens before it can make a client: the cryptography, the identity, and the edges.
 
-import type { IceServer } from '../../protocol/core/bootstrap.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import { openSuite } from './crypto-suite.ts'
 import { Edges } from './edge/edges.ts'

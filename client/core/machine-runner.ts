@@ -9,7 +9,7 @@
 //
 // Never compare readings of different clocks. `watchClock` reports when the device has slept or its date was changed.
 
-import type { Machine } from '../../protocol/core/machine-interface.ts'
+import type { Machine } from '../../protocol/core/base/machine-interface.ts'
 
 export interface Alarm {
   readonly atMs: number

@@ -1,7 +1,7 @@
 // Makes the result of `waypost.status()`: a few fields for applications, and a report with the details for a bug report.
 
-import type { DropCounts } from '../../protocol/core/drops.ts'
-import { VERSION } from '../../protocol/core/version.ts'
+import type { DropCounts } from '../../protocol/core/base/drops.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
 import type { Status } from './api/types.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { ClientFeatures } from './features/feature-host.ts'

@@ -1,6 +1,6 @@
 // The announcement of a client: what the application says, and its mesh node and edges if there is room for them.
 
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { type Announcement, encodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 

@@ -5,8 +5,8 @@
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { Reader, WireError, Writer } from '../../protocol/core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type BlockName, blockText } from '../../protocol/dht/block-exchange/frames.ts'
 import {
   KEPT_BLOCKS_MAX,

@@ -1,7 +1,7 @@
 // Reads content from its tree of blocks, the first bytes first. Every block is verified, but a verified block may still describe a tree
 // without end. So depth, size and number of blocks are limited.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
 import {
   CONTENT_BLOCKS_MAX,

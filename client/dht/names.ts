@@ -1,12 +1,12 @@
 // Publishes and finds names and announcements. Every record has a sequence number, which only rises. So a record that is older than one seen
 // before is rejected.
 
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lateError } from '../../protocol/core/late-errors.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { PUBLISH_TRIES_MAX } from '../../protocol/dht/content-limits.ts'
 import { nameKey } from '../../protocol/dht/crypto/record-keys.ts'
 import { signRecord } from '../../protocol/dht/crypto/record-signature.ts'

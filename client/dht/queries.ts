@@ -1,11 +1,11 @@
 // Queries to the DHT: the edge and the mesh are asked together, and the better answer counts. Every answer is verified, so neither is
 // trusted. A false answer is counted, and the other source can put it right.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lateError } from '../../protocol/core/late-errors.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   BESIDE_EDGE_BYTES_MAX,
   DHT_TRIES_MAX,

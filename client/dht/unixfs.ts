@@ -4,8 +4,8 @@
 
 import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
 import { BLOCK_CHUNK_BYTES, NODE_LINKS, NODE_LINKS_MAX } from '../../protocol/dht/content-limits.ts'
 import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.ts'
 

@@ -2,7 +2,7 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Closable, Limits, On } from '../core/api/types.ts'
 
 /** `timeoutMs` (default: 30 seconds) and `signal` limit the opening. Only joining by an invitation waits for the edge. */

@@ -2,10 +2,10 @@
 // The catalogue is a private document, so it reaches the identity's other devices.
 
 import * as Y from 'yjs'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { decodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'

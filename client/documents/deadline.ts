@@ -1,7 +1,7 @@
 // Makes a call of `waypost/documents` settle: at its timeout, when its signal aborts, or when the client closes.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Limits } from '../core/api/types.ts'
 import { nowMs, setAlarm } from '../core/machine-runner.ts'
 

@@ -1,8 +1,8 @@
 // Links to documents. Their secret is in the fragment, which browsers send to no server.
 
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 
 const MARK = '#waypost='
 

@@ -1,7 +1,7 @@
 // A map in which one value wins. A write deletes the versions that it has seen, and adds its own.
 // So versions that remain together were concurrent, and only those are compared, by a hybrid logical clock.
 
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'

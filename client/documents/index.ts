@@ -1,10 +1,10 @@
 // `waypost/documents`: Yjs documents that open from this device, and sync through an encrypted log at the edge.
 
 import * as Y from 'yjs'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Limits, Waypost } from '../core/api/types.ts'
 import { loadFailed } from '../core/edge/load-failure.ts'

@@ -1,7 +1,7 @@
 // One socket to a document's log, as requests and answers. A request rejects when the socket is lost.
 
+import { Writer } from '../../protocol/core/base/bytes.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { Writer } from '../../protocol/core/wire/bytes.ts'
 import { type BlobName, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,

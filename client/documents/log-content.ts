@@ -1,7 +1,7 @@
 // Turns pages from the edge into verified rows of the device's log, and updates into entries and votes.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import {
   blobBody,
   blobOf,

@@ -1,7 +1,7 @@
 // Keeps the socket to a document's log open.
 
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_PING_MS } from '../../protocol/documents/limits.ts'

@@ -1,9 +1,9 @@
 // Keeps the device's log equal to the edge's: reads pages, appends pending updates, changes the roster, and votes for checkpoints.
 // All of it runs as tasks in one queue, because cryptography is asynchronous.
 
+import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { equalBytes, WireError } from '../../protocol/core/wire/bytes.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,

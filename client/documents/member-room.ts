@@ -3,8 +3,8 @@
 // A tab that leaves the room still counts as a member while we are linked to it, because it may only have lost the edge. On a closed edge it
 // may also have lost its access. There it only counts until we are in the room ourselves and see that it is missing.
 
-import { MEMBERS_PREFIX } from '../../protocol/core/names.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
+import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { openHolder } from '../connections/index.ts'
 import type { Waypost } from '../core/api/types.ts'

@@ -1,8 +1,8 @@
 // This client's place in a document: the verified roster, the keys that it can open, and the roster entries that it signs.
 
+import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { concat, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { equalBytes, Writer } from '../../protocol/core/wire/bytes.ts'
 import { EpochKeys, type MemberKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {

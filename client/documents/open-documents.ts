@@ -1,8 +1,8 @@
 // The open documents of one client. Gives each replica the client's storage, sockets and links.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/documents/limits.ts'
 import type { Limits, Waypost } from '../core/api/types.ts'
 import type { EdgeAccess } from '../core/edge/edge-access.ts'

@@ -5,8 +5,8 @@
 // `send`, and awareness needs the right `presence`. Strangers get no message at all. peer-links.ts decides who is one.
 
 import * as Y from 'yjs'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import type { Membership } from './membership.ts'

@@ -8,7 +8,7 @@ import {
   removeAwarenessStates,
 } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
 import { LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import type { Time } from '../core/machine-runner.ts'
 import { attempt } from './updates.ts'

@@ -1,6 +1,6 @@
 // The id of this device. All tabs of the identity share it, and backups do not contain it.
 
-import { PEER_ID_BYTES } from '../../protocol/core/peer-id.ts'
+import { PEER_ID_BYTES } from '../../protocol/core/identity/peer-id.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import { DEVICE } from './storage.ts'
 

@@ -1,7 +1,7 @@
 // Received messages that the application has not handled. It gets them by priority, and within a priority in the order of arrival.
 
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
-import { Queue } from '../../protocol/core/queue.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { Queue } from '../../protocol/core/base/queue.ts'
 import type { PeerId } from '../core/types.ts'
 import type { InRecord } from './storage.ts'
 

@@ -1,6 +1,6 @@
 // Mail as a feature: delivers messages to peers that are away.
 
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Waypost } from '../core/api/types.ts'
 import { hostOf } from '../core/features/feature-registry.ts'
 import type { MailStatus } from './mail.ts'

@@ -1,12 +1,12 @@
 // Gets what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each envelope.
 
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import type { Challenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
-import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import type { Challenge } from '../../protocol/core/admission/challenge.ts'
+import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import {

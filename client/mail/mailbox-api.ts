@@ -1,11 +1,11 @@
 // Requests to mailboxes at one edge: puts messages, fetches prekeys, and publishes this client's own. Answers are values. A network
 // failure is one of them, because callers retry later instead of reporting it.
 
-import { type Challenge, readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { isPeerId } from '../../protocol/core/peer-id.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'

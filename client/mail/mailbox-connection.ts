@@ -1,6 +1,6 @@
 // Runs the machine that keeps the socket to this client's mailbox open (protocol/mail/mailbox-client/).
 
-import type { DropReason } from '../../protocol/core/drops.ts'
+import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { SocketState } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { mailSubprotocols } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import { MailboxClientMachine } from '../../protocol/mail/mailbox-client/machine.ts'

@@ -1,9 +1,9 @@
 // Runs the outbox: stores messages, encrypts each when its turn has come, and puts it into the peer's mailbox. protocol/mail/outbox.ts
 // decides when. Each step is stored before it takes effect outside this device.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import type { PeerId } from '../../protocol/core/peer-id.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'

@@ -1,9 +1,9 @@
 // Messages that came in several parts, until they are complete. The parts lie in the storage; memory knows which there are, and their
 // sizes. The number of incomplete messages is limited, for each peer and in total.
 
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import type { DropReason } from '../../protocol/core/drops.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import {
   MAIL_MESSAGE_BYTES_MAX,
   MAIL_PARTIALS_MAX,

@@ -1,11 +1,11 @@
 // The state of mail: sessions and access keys by peer, this client's own keys, and the ids of received messages. Memory and
 // storage agree. Changes are made one after another, so that the state of a session never forks.
 
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { type PeerId, peerIdText } from '../../protocol/core/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
   packCorrespondence,

@@ -13,8 +13,8 @@
 //
 // The storage is encrypted, so a record that cannot be read is one of another version. It is ignored.
 
-import type { Priority } from '../../protocol/core/priority-queue.ts'
-import { Reader, WireError, Writer } from '../../protocol/core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import {
   ACCESS_KEY_BYTES,
   type MailReceipt,

@@ -1,7 +1,7 @@
 // Connects the tabs of one identity. The leader (see election.ts) has the mailbox, sends the messages of the others, and passes on
 // what arrives. In Node this connects the clients of one process. Other processes wait until they are elected.
 
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { MailReceipt, Receipt } from '../core/api/types.ts'
 import type { OutgoingMessage, ReceivedMessage } from '../core/features/away-handler.ts'
 import type { PeerId } from '../core/types.ts'

@@ -3,7 +3,7 @@
 //
 // Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
 
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { MediaRoom, RoomOf } from '../core/features/media-handler.ts'
 import type { Tab } from '../core/types.ts'

@@ -1,6 +1,6 @@
 // Counts what a client reports about itself: its time without an edge, how long links stay on their paths, and its errors.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
   type ClientCountName,
   type ClientCounts,

@@ -1,6 +1,6 @@
 // `findPeers`: asks all sources, makes links to what they name, and lets the application meet the peers that prove the name.
 
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import {
   FOUND_PEERS_MAX,

@@ -1,7 +1,7 @@
 // A TCP socket that carries frames. It closes itself if the peer sends an invalid frame, or reads too little.
 
 import type { Socket } from 'node:net'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
 import { FrameReader, frameHeader, type TcpFrameKind } from '../../protocol/node/frames.ts'
 import {
   DATAGRAM_QUEUE_BYTES_MAX,

@@ -2,9 +2,9 @@
 // The handshake of the link verifies the ids.
 
 import { connect } from 'node:net'
-import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/peer-id.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { UNVERIFIED_MAX, VERIFY_MS } from '../../protocol/node/limits.ts'

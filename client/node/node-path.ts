@@ -1,11 +1,11 @@
 // A direct path of a Node peer. One offer and one answer describe all transports. TCP has a head start, and the first transport that opens is used.
 // If the two ends open different ones at the same moment, both close, and the negotiation tries again.
 
-import type { Binding } from '../../protocol/core/crypto/handshake/channel-binding.ts'
-import type { Role } from '../../protocol/core/crypto/handshake/session.ts'
-import { fingerprintOf } from '../../protocol/core/key-exchange/dtls-fingerprint.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
-import type { NegotiationInput } from '../../protocol/core/negotiation/types.ts'
+import type { Binding } from '../../protocol/core/session/handshake/channel-binding.ts'
+import type { Role } from '../../protocol/core/session/handshake/session.ts'
+import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/types.ts'
 import { type Address, abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
 import { TCP_ALONE_MS, TCP_BEFORE_WEBRTC_MS } from '../../protocol/node/limits.ts'
 import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'

@@ -3,7 +3,7 @@
 // Its polyfill of the browser's API cannot change ICE servers, and offers as soon as a channel exists (0.33.4). So this uses its own API.
 
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
-import type { IceServer } from '../../protocol/core/bootstrap.ts'
+import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { CANDIDATES_MAX, DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { DATA_CHANNELS } from '../core/webrtc/direct-path.ts'

@@ -3,7 +3,7 @@
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Address, TcpDescription } from '../../protocol/node/addresses.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX, PUNCH_SPACING_MS, PUNCH_TRIES } from '../../protocol/node/limits.ts'

@@ -2,7 +2,7 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { FIRST_FRAME_MS, SILENT_SOCKETS_MAX } from '../../protocol/node/limits.ts'
 import { FrameSocket } from './frame-socket.ts'

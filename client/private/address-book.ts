@@ -1,7 +1,7 @@
 // This user's address with its secrets, and the addresses of its contacts. Both are stored.
 
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/wire/cbor.ts'
 import { MAIL_PREKEY_ROTATION_MS, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'

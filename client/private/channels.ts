@@ -1,11 +1,11 @@
 // The channels of private routes. They are the client's ordinary channels, with private routes in
 // place of links, and without streams and files.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { isPeerId } from '../../protocol/core/peer-id.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
-import { decodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'

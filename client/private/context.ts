@@ -1,6 +1,6 @@
 // The services that all parts of private routes share.
 
-import type { Random } from '../../protocol/core/machine-interface.ts'
+import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { Directory } from './directory.ts'
 import type { HopLinks } from './hop-links.ts'

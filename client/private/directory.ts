@@ -1,10 +1,10 @@
 // This client's copy of the directory of hops, and the edge's clock. The client reads the whole
 // list at a fixed rate, whatever it sends or receives.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { isPeerId, type PeerId } from '../../protocol/core/peer-id.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'

@@ -1,7 +1,7 @@
 // The links between users and hops. Each hop has a hidden room, which its users and the hops
 // before it join. A link is direct where that works. Otherwise the room relays it.
 
-import { JOIN_WITHIN_MS } from '../../protocol/core/room-client/limits.ts'
+import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 import type { SelectiveRoom } from '../core/room/selective-room.ts'

@@ -1,7 +1,7 @@
 // `waypost/private`: messages through three other peers, so that observers cannot tell who writes to whom.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { checkPeerId } from '../../protocol/core/peer-id.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../protocol/private/directory.ts'
 import type { Waypost } from '../core/api/types.ts'
 import { hostOf } from '../core/features/feature-registry.ts'

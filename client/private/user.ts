@@ -1,10 +1,10 @@
 // Runs the user's machine (protocol/private/sender): encrypts its cells, and follows each message
 // until its recipient or a mailbox has it.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { lateError } from '../../protocol/core/late-errors.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { lateError } from '../../protocol/core/base/late-errors.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'

@@ -2,7 +2,7 @@
 // is wanted, temporary failures to open it are retried.
 
 import { useEffect, useRef, useState } from 'react'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { Closable } from '../core/api/types.ts'
 import type { Waypost } from '../index.ts'

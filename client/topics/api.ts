@@ -1,6 +1,6 @@
 // The types of `waypost/topics`.
 
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 import type { ChannelOptions, Closable, Contact, Limits, On, SendOptions } from '../core/api/types.ts'
 

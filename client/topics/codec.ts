@@ -1,11 +1,11 @@
 // Turns the application's values into signed messages, and checks what others signed.
 // A body is CBOR, compressed if that pays, then encrypted if the topic has a password.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
-import { decodeCbor } from '../../protocol/core/wire/cbor.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { type SpeakerKey, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'

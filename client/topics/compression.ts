@@ -2,8 +2,8 @@
 //
 // Rate limits count the bytes that travel. So a body may inflate only by a fixed factor, and a publisher pads one that shrinks more.
 
+import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
 import { BODY_BYTES_MAX, INFLATED_BYTES_MAX } from '../../protocol/topics/limits.ts'
 
 const INFLATION_MAX = 32

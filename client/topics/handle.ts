@@ -1,6 +1,6 @@
 // The `Topic` that one call of `openTopic` returns. Handles of one topic share its socket and links, and close separately.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners } from '../core/api/listeners.ts'
 import type { Topic, TopicEvents, TopicMessageInfo } from './api.ts'
 

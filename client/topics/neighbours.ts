@@ -4,8 +4,8 @@
 // Any linked peer that knows the name of the overlay can become a neighbour, and read the topic. So on a closed edge that name includes the
 // key from the relay's welcome, which only subscribers that the edge has admitted get.
 
-import type { Priority } from '../../protocol/core/priority-queue.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'

@@ -1,10 +1,10 @@
 // The application's `send`: checks its arguments, signs messages in order, and waits for the answer to each.
 
-import { WaypostError } from '../../protocol/core/errors.ts'
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
-import { FULL, take } from '../../protocol/core/rate-limit/token-bucket.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
-import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE } from '../../protocol/topics/limits.ts'
 import type { SendOptions } from '../core/api/types.ts'

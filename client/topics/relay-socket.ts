@@ -1,6 +1,6 @@
 // Keeps the socket to a topic's relay open.
 
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { CLOSE_CODE_BASE, FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'

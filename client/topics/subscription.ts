@@ -1,6 +1,6 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
 
-import type { WaypostError } from '../../protocol/core/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'

@@ -1,6 +1,6 @@
 // The audit log of the whole deployment, with the newest entry first.
 
-import type { AuditEntry } from '../../protocol/core/audit.ts'
+import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
 import { count, dateTime } from '../format.ts'

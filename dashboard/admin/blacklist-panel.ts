@@ -1,6 +1,6 @@
 // The blacklist: shows its peers, adds one, and removes one.
 
-import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { confirmButton } from '../confirm-button.ts'
 import { announce, make, setText } from '../dom.ts'
 import { listPeer, termChoice, unlistPeer } from '../edge/blacklist.ts'

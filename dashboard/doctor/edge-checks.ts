@@ -2,11 +2,11 @@
 
 import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
-import { type IceServer, parseIceServers } from '../../protocol/core/bootstrap.ts'
-import { readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/crypto/admission/limits.ts'
+import { readChallenge } from '../../protocol/core/admission/challenge.ts'
+import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,

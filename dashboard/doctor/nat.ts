@@ -1,6 +1,6 @@
 // Puts the type of NAT into words.
 
-import type { Gathered, NatType } from '../../protocol/core/paths/nat.ts'
+import type { Gathered, NatType } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { Finding } from './finding.ts'
 import { shortAddress } from './finding.ts'
 

@@ -2,8 +2,8 @@
 
 import { openParts } from '../../client/core/client-parts.ts'
 import { gather } from '../../client/core/webrtc/probes.ts'
-import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/names.ts'
-import { type NatType, natOf } from '../../protocol/core/paths/nat.ts'
+import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
+import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'
 import { announce, make, setPill, setText, type Tone } from '../dom.ts'
 import type { Page } from '../router.ts'
 import { cryptoFinding, Refusals, storageFinding, webrtcFinding } from './device-checks.ts'

@@ -1,7 +1,7 @@
 // Checks that the edge gives TURN credentials, and that the TURN server transfers data.
 
-import { parseIceServers } from '../../protocol/core/bootstrap.ts'
-import type { NatType } from '../../protocol/core/paths/nat.ts'
+import { parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
+import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
 import { isRecord, textOr } from '../edge/json.ts'
 import { milliseconds } from '../format.ts'
 import type { Finding } from './finding.ts'

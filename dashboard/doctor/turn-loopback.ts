@@ -1,6 +1,6 @@
 // Tests a TURN server with a connection from this page to itself.
 
-import type { IceServer } from '../../protocol/core/bootstrap.ts'
+import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 
 const LOOPBACK_MS = 10_000
 

@@ -1,6 +1,6 @@
 // Reads the edge's answers about the blacklist.
 
-import type { AuditEntry } from '../../protocol/core/audit.ts'
+import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
 import { isRecord, numberOr, textOr } from './json.ts'
 
 type Json = Record<string, unknown>

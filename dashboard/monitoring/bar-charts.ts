@@ -1,6 +1,6 @@
 // Bar charts of waiting mail by priority, and of the most frequent refusals.
 
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { make, setText } from '../dom.ts'
 import type { Failure } from '../edge/request.ts'
 import { bytes, count, duration } from '../format.ts'

@@ -1,6 +1,6 @@
 // Adds the selected peer to the blacklist, or removes it. Shown only with the admin token.
 
-import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { confirmButton } from '../confirm-button.ts'
 import { announce, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'

@@ -3,7 +3,7 @@
 
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PASSWORD_MARK } from '../../protocol/core/wire/frame-registry.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 

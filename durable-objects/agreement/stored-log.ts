@@ -20,12 +20,12 @@ import {
   type OfferRecord,
 } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
-import type { Budget, Payer } from '../../protocol/core/budget/budget.ts'
-import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }

@@ -1,7 +1,7 @@
 // The one Durable Object class behind all bookkeeping services. Features list their services in `ObjectFeature.services`, and
-// protocol/core/bookkeeper.ts explains how callers reach them.
+// protocol/core/edge/bookkeeper.ts explains how callers reach them.
 
-import { parseBookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
 import { AuditLog } from './audit/audit-log.ts'
 import { BudgetKeeper } from './budget-keeper.ts'
 import { EdgeObject } from './edge-object.ts'

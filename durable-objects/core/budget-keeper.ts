@@ -1,15 +1,15 @@
-// The `budget` service, which hosts the deployment's ledger (protocol/core/budget/machine.ts). The platform holds back an answer until
+// The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts). The platform holds back an answer until
 // the write before it is on disk, so a restart or hibernation never forgets a grant.
 
-import type { BudgetService, BudgetStatus } from '../../protocol/core/budget/budget.ts'
-import { BUDGET_SCALE } from '../../protocol/core/budget/limits.ts'
+import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
+import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
 import {
   type Amount,
   type Cost,
   type Draw,
   Ledger,
   type LedgerState,
-} from '../../protocol/core/budget/machine.ts'
+} from '../../protocol/core/edge/budget/machine.ts'
 
 const KEY = 'ledger'
 /** Only a write shows whether Cloudflare still accepts writes, so a status check makes one if the last is older than this. */

@@ -1,12 +1,12 @@
 // The sockets of another library's clients in one object. These clients do not know Waypost's frames, pings or leases, so they have
-// their own limits (protocol/core/compat/limits.ts) and their access has a fixed end. There is no timer: a socket that has expired or
+// their own limits (protocol/core/edge/compat/limits.ts) and their access has a fixed end. There is no timer: a socket that has expired or
 // gone silent is closed when the object next uses it.
 
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { type JsonFields, parseJsonFields } from '../../protocol/core/compat/json.ts'
-import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/compat/limits.ts'
-import { BucketTable } from '../../protocol/core/rate-limit/bucket-table.ts'
-import { KIB } from '../../protocol/core/units.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { type JsonFields, parseJsonFields } from '../../protocol/core/edge/compat/json.ts'
+import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { type Closure, type Newcomer, type SocketSettings, Sockets } from './sockets.ts'
 import { answerClose } from './websocket.ts'

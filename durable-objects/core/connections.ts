@@ -1,10 +1,15 @@
 // The members of a room, each with its socket. A socket's attachment holds its member's record, and a note of the room's metrics.
 
-import { isRegion, type Region } from '../../protocol/core/regions.ts'
-import type { Members } from '../../protocol/core/room/machine.ts'
-import { type Member, packMember, RECORD_VERSION, unpackMember } from '../../protocol/core/room/member.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
+import type { Members } from '../../protocol/core/room/server/machine.ts'
+import {
+  type Member,
+  packMember,
+  RECORD_VERSION,
+  unpackMember,
+} from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'

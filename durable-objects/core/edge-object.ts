@@ -2,9 +2,9 @@
 // traced socket sends its span itself. For a traced call it tells the Worker when it worked, with the answer.
 
 import { DurableObject } from 'cloudflare:workers'
-import { exportRequest } from '../../protocol/core/trace/otlp.ts'
-import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/trace/trace-context.ts'
-import { VERSION } from '../../protocol/core/version.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
+import { exportRequest } from '../../protocol/core/edge/trace/otlp.ts'
+import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
 
 /** The settings of a deployment for traces. The Worker has checked them (workers/core/settings/settings.ts). */

@@ -1,10 +1,10 @@
 // The interface between Durable Objects and features. `durable-objects/features.ts` lists the features.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import type { DropReason } from '../../protocol/core/drops.ts'
-import type { Region } from '../../protocol/core/regions.ts'
-import type { RoomEffect } from '../../protocol/core/room/machine.ts'
-import type { Member } from '../../protocol/core/room/member.ts'
+import type { DropReason } from '../../protocol/core/base/drops.ts'
+import type { Region } from '../../protocol/core/edge/regions.ts'
+import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 

@@ -4,7 +4,7 @@
 // waiting events. In a quiet room such a timer costs as much as a message and saves none. So the batcher tries a timer when events come
 // close together, and goes on while timers save more messages than they cost.
 
-import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/limits.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/limits.ts'
 import type { Connection, Connections } from './connections.ts'

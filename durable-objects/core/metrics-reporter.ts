@@ -3,14 +3,14 @@
 // A timer keeps an object awake, and a second of that costs about as much as one report. So a few changes in a row are each sent at once.
 // Only an object that changes more than once a second waits, and the wait grows with the number of changes in its last report.
 
-import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/bookkeeper.ts'
+import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import {
   METRICS_SERVICE,
   type SourceId,
   type SourceService,
   type SourceState,
-} from '../../protocol/core/metrics.ts'
-import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
+} from '../../protocol/core/edge/metrics.ts'
+import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import { EdgeObject } from './edge-object.ts'
 
 export interface MetricsEnv extends BookkeeperEnv, ReportSettings {}

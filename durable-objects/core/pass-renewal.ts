@@ -1,9 +1,9 @@
 // Makes new passes for open sockets of rooms and mailboxes. A new pass allows the same as the old
 // one, whose grant is in the socket's attachment.
 
-import { type EdgeKeys, keyRing, type PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
-import { PASS_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
-import { mintGranted } from '../../protocol/core/crypto/admission/pass.ts'
+import { type EdgeKeys, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
+import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { mintGranted } from '../../protocol/core/admission/pass.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'

@@ -1,6 +1,6 @@
 // Lets an object call the other objects of its class and network, which are named `network/number`.
 
-import { networkOfRoom, roomObjectName } from '../../protocol/core/names.ts'
+import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { OrderedCalls } from './object-calls.ts'
 
 export class Shards<Shard> {

@@ -12,12 +12,15 @@
 
 import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
-import { admissionFingerprint } from '../../protocol/core/crypto/admission/fingerprint.ts'
-import { networkOfRoom } from '../../protocol/core/names.ts'
-import { connectionsMax, type ProtectionSettings } from '../../protocol/core/rate-limit/connection-limit.ts'
-import { FULL, type Rate, take } from '../../protocol/core/rate-limit/token-bucket.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
+import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
+import {
+  connectionsMax,
+  type ProtectionSettings,
+} from '../../protocol/core/edge/rate-limit/connection-limit.ts'
 import { RENEW_LEASE, type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { Admissions } from './admissions.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'

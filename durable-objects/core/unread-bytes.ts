@@ -8,7 +8,7 @@ import {
   UNREAD_MAX,
   UNREAD_MAX_CROWDED,
   UNREAD_RESTART_MS,
-} from '../../protocol/core/compat/limits.ts'
+} from '../../protocol/core/edge/compat/limits.ts'
 
 interface Backlog {
   /** Weak, because `bufferedAmount` keeps its value after the connection has broken. */

@@ -1,7 +1,7 @@
 // The Durable Object of a DHT shard. It gives the shard machine (protocol/dht/shard/machine.ts) its storage, sends its messages to the
 // parent shard, and sets its alarm. The platform sends answers only after the writes before them are on the disk.
 
-import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
 import { SHARD_SWEEP_PAGES } from '../../protocol/dht/shard/limits.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'

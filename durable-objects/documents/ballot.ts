@@ -1,6 +1,6 @@
 // Decides when a document needs a checkpoint, which member makes it, and when two votes confirm it.
 
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   EMPTY_ROUND_MS,

@@ -1,13 +1,13 @@
 // One object for each shared document. It holds the sockets and the storage for log-server.ts.
 // The platform holds back messages until earlier writes are on disk. So an entry that a client receives is stored.
 
-import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
-import { Budget } from '../../protocol/core/budget/budget.ts'
-import { KEPT_DAYS_MAX } from '../../protocol/core/budget/limits.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import { randomU32 } from '../../protocol/core/machine-interface.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { KEPT_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
 import {

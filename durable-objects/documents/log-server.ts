@@ -1,10 +1,10 @@
 // The edge's side of one document: serves the log, checks new entries, and relays live frames.
 // It knows no platform, so the simulator runs it too.
 
-import { type Amount, NOTHING } from '../../protocol/core/budget/machine.ts'
-import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
+import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { equalBytes, Reader, WireError } from '../../protocol/core/wire/bytes.ts'
+import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { blobOf, encodeLogEntry, isEdit, type LogEntry, positionOf } from '../../protocol/documents/entry.ts'

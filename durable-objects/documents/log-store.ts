@@ -1,7 +1,7 @@
 // The stored form of one document: its roster, its checkpoint, and the entries after it.
 // An append writes one row. A document that is only read stores nothing.
 
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import {
   blobOf,
   encodeLogEntry,

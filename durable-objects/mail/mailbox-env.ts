@@ -1,8 +1,8 @@
 // The bindings and settings of a mailbox object.
 
-import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
-import type { PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
-import { memoized } from '../../protocol/core/settings/settings-cache.ts'
+import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
+import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
+import { memoized } from '../../protocol/core/edge/settings/settings-cache.ts'
 import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import type { SocketSettings } from '../core/sockets.ts'

@@ -1,10 +1,10 @@
 // Checks the proofs of puts. The keys are made at first use and kept.
 
-import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/crypto/admission/keys.ts'
+import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import type { PutRequest } from '../../protocol/mail/frames.ts'

@@ -1,6 +1,6 @@
 // Stores the prekeys that the owner of a mailbox publishes.
 
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import type { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { OwnerStore } from '../../protocol/mail/mailbox/types.ts'

@@ -1,20 +1,20 @@
 // The Durable Object of a mailbox. It gives the mailbox machine (protocol/mail/mailbox/machine.ts) its storage, sockets and alarm, and
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
-import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
-import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
-import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
+import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { DropCounts } from '../../protocol/core/base/drops.ts'
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { DropCounts } from '../../protocol/core/drops.ts'
-import type { Rate } from '../../protocol/core/rate-limit/token-bucket.ts'
+import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
   TOKENS_BURST,
   TOKENS_PER_SECOND,
-} from '../../protocol/core/room/limits.ts'
+} from '../../protocol/core/room/server/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'

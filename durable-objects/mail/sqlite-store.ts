@@ -1,7 +1,7 @@
 // The storage of a mailbox in SQLite. A mailbox that was never opened has no tables, and only
 // `open` creates them.
 
-import { Reader, Writer } from '../../protocol/core/wire/bytes.ts'
+import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { type MailCounts, NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
 import {
   ACCESS_KEY_BYTES,

@@ -1,6 +1,6 @@
 // Checks the recent metrics against their thresholds, stores the alerts, and sends them to the webhook ALERT_URL.
 
-import { sumMetrics } from '../../protocol/core/metrics.ts'
+import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import { type Alert, Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import {

@@ -1,6 +1,6 @@
 // Metrics, as a feature of the Durable Objects: the service that stores them, and the reports of rooms.
 
-import { METRICS_SERVICE } from '../../protocol/core/metrics.ts'
+import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { MetricsService } from './metrics-service.ts'
 import { RoomReporter } from './room-reporter.ts'

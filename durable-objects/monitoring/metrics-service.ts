@@ -8,8 +8,8 @@ import type {
   SourceKind,
   SourceService,
   SourceState,
-} from '../../protocol/core/metrics.ts'
-import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
+} from '../../protocol/core/edge/metrics.ts'
+import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'

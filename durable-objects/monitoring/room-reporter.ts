@@ -3,10 +3,10 @@
 // The state lives in the attachments of the members' sockets, which cost no rows. Each member's note holds its own last report, and the
 // first member's note also holds the state of the room. Older copies of that may remain with other members, so each has a version.
 
-import type { DropReason } from '../../protocol/core/drops.ts'
-import { addMetric, type SourceState } from '../../protocol/core/metrics.ts'
-import type { RoomEffect } from '../../protocol/core/room/machine.ts'
-import type { Member } from '../../protocol/core/room/member.ts'
+import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
+import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type MemberState, RoomMonitor, type RoomState } from '../../protocol/monitoring/room-monitor.ts'

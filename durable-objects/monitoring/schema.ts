@@ -2,7 +2,7 @@
 
 import { sql } from 'drizzle-orm'
 import { index, integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-import type { Metrics } from '../../protocol/core/metrics.ts'
+import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import type { Vote } from '../../protocol/monitoring/attempts.ts'
 
 const metrics = () => text({ mode: 'json' }).$type<Metrics>()

@@ -7,7 +7,7 @@ import {
   type SourceId,
   type SourceKind,
   type SourceState,
-} from '../../protocol/core/metrics.ts'
+} from '../../protocol/core/edge/metrics.ts'
 import { HOUR_MS } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
 import { sources } from './schema.ts'

@@ -1,8 +1,8 @@
 // The Bookkeeper service that lists the hops of one network. It knows nothing about users but their number.
 
 import { eq } from 'drizzle-orm'
-import type { PeerId } from '../../protocol/core/peer-id.ts'
-import { readSettings } from '../../protocol/core/settings/setting-types.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type Hop,
   type HopApplication,

@@ -2,10 +2,10 @@
 // its calls to other objects, and the verification of signatures.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import { type PassSecrets, requiredSecret } from '../../protocol/core/crypto/admission/keys.ts'
+import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import { type Given, readSettings } from '../../protocol/core/settings/setting-types.ts'
+import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,

@@ -1,9 +1,9 @@
-// What the messages of an agreement cost in storage (protocol/core/budget/machine.ts). A proposal pays for its whole decision, so
+// What the messages of an agreement cost in storage (protocol/core/edge/budget/machine.ts). A proposal pays for its whole decision, so
 // that votes are free and need no draw from the budget.
 
-import { KEPT_DAYS_MAX } from '../core/budget/limits.ts'
-import type { Cost } from '../core/budget/machine.ts'
 import { SIZES } from '../core/crypto/suite.ts'
+import { KEPT_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
 

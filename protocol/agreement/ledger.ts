@@ -1,6 +1,6 @@
 // The decisions and the open proposals, with the fixed rules for proposals. The edge and each peer keep one.
 
-import { isPeerId } from '../core/peer-id.ts'
+import { isPeerId } from '../core/identity/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 import type { Phase, Vertex } from './types.ts'
 

@@ -1,6 +1,6 @@
 // The limits and times of agreements.
 
-import { KIB, MIB } from '../core/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
 
 /** A list of members must fit into the value of one vertex, at 32 bytes each. Above: a RangeError. */
 export const MEMBERS_MAX = 500

@@ -1,8 +1,8 @@
 // The edge's settings for agreements, and what its Worker tells the object about a socket.
 
-import { isReservedName, isRoomName, roomObjectName } from '../core/names.ts'
-import { integer, text } from '../core/settings/setting-types.ts'
-import { MIB } from '../core/units.ts'
+import { isReservedName, isRoomName, roomObjectName } from '../core/base/names.ts'
+import { MIB } from '../core/base/units.ts'
+import { integer, text } from '../core/edge/settings/setting-types.ts'
 
 /** The room in which the members of a network's agreement meet. */
 export const NETWORK_ROOM = 'waypost/agreement'

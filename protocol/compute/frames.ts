@@ -1,7 +1,7 @@
 // The frames between the compute features of two peers. A frame is the number of its kind, then its
 // fields in the order of `LAYOUTS`. Peers are named by their connection ids.
 
-import { Reader, utf8, WireError, Writer } from '../core/wire/bytes.ts'
+import { Reader, utf8, WireError, Writer } from '../core/base/bytes.ts'
 import { PEERS_MAX } from './limits.ts'
 
 interface Type<Value> {

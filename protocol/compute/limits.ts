@@ -1,6 +1,6 @@
 // The limits and timeouts of compute.
 
-import { KIB, MIB } from '../core/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
 
 /** Bytes of one vector, input or result. A peer holds several copies of it. Above: `too-large`. */
 export const DATA_BYTES_MAX = 64 * MIB

@@ -1,10 +1,10 @@
 // The messages between the connection managers of two peers. README.md has their layout.
 
-import { type PeerId, peerIdText } from '../core/peer-id.ts'
-import { parsePeerId } from '../core/peer-id-parser.ts'
-import { toBase64url } from '../core/wire/base64url.ts'
-import { fromBase64url } from '../core/wire/base64url-decoder.ts'
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { toBase64url } from '../core/base/base64url.ts'
+import { fromBase64url } from '../core/base/base64url-decoder.ts'
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
+import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
+import { parsePeerId } from '../core/identity/peer-id-parser.ts'
 import { PEER_BYTES, SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import type { Limit } from './bandwidth/types.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'

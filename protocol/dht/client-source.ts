@@ -1,7 +1,7 @@
 // The source of a write, as the edge sees it: a keyed hash of the client's address, then one byte for its region.
 // Keys cost nothing to make. So announcements and IPNS records count against the quota of their source.
 
-import { REGIONS, type Region } from '../core/regions.ts'
+import { REGIONS, type Region } from '../core/edge/regions.ts'
 
 const TAG_BYTES = 12
 

@@ -1,6 +1,6 @@
 // Limits of content in the DHT: its blocks and trees, the content that a client stores, and downloads from peers.
 
-import { KIB, MIB } from '../core/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
 
 /**
  * Content is split into blocks of this size. IPFS tools do the same by default, so the same content has the same CID. Blocks are verified

@@ -1,6 +1,6 @@
-// What a write to the DHT costs in storage (protocol/core/budget/machine.ts), including the sweep that deletes it.
+// What a write to the DHT costs in storage (protocol/core/edge/budget/machine.ts), including the sweep that deletes it.
 
-import type { Cost } from '../core/budget/machine.ts'
+import type { Cost } from '../core/edge/budget/machine.ts'
 import { DHT_TTL_SECONDS_MAX } from './limits.ts'
 import { rootOf } from './shard-name.ts'
 import type { ShardRequest } from './types.ts'

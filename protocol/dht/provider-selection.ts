@@ -1,8 +1,8 @@
 // Chooses the providers of a key that an answer names, and the one that a full list evicts.
 // A provider sets its own creation time and lifetime, so neither gives it an advantage.
 
-import { type Random, randomU32 } from '../core/machine-interface.ts'
-import { rendezvousOrder } from '../core/rendezvous-hash.ts'
+import { type Random, randomU32 } from '../core/base/machine-interface.ts'
+import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 
 export class ProviderSelection {
   readonly #random: Random

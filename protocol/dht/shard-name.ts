@@ -1,7 +1,7 @@
 // Prefixes of keys as text of zeros and ones, the names of shard objects, and distances between keys.
 
-import { isNetworkName } from '../core/names.ts'
-import { isRegion, type Region } from '../core/regions.ts'
+import { isNetworkName } from '../core/base/names.ts'
+import { isRegion, type Region } from '../core/edge/regions.ts'
 import { SHARD_BITS_MAX, SHARD_ROOT_BITS } from './shard/limits.ts'
 import type { Key } from './types.ts'
 

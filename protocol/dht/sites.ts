@@ -1,7 +1,7 @@
 // The regions that a deployment keeps the DHT in. Each region has shards of its own and, in the end, all records.
 
-import { isRegion, milesBetween, REGIONS, type Region } from '../core/regions.ts'
-import { type Given, text } from '../core/settings/setting-types.ts'
+import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
+import { type Given, text } from '../core/edge/settings/setting-types.ts'
 
 export interface ShardSite {
   /** Part of the names of its shards. Empty for the first region of a deployment, so that its shards keep their names. */

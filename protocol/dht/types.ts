@@ -1,6 +1,6 @@
 // Records, requests and answers of the DHT. See README.md beside this file.
 
-import type { DropReason } from '../core/drops.ts'
+import type { DropReason } from '../core/base/drops.ts'
 
 /** 32 bytes. */
 export type Key = Uint8Array

@@ -1,7 +1,7 @@
 // The layout of entries. README.md in this folder describes each field.
 
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { concat, SIZES } from '../core/crypto/suite.ts'
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
 
 const FORMAT = 1
 /** An entry stores the index of its kind, and of a role. */

@@ -1,8 +1,8 @@
 // Limits of shared documents, at the edge and in the client.
 
-import type { Rate } from '../core/rate-limit/token-bucket.ts'
-import { integer } from '../core/settings/setting-types.ts'
-import { KIB, MIB } from '../core/units.ts'
+import type { Rate } from '../core/base/token-bucket.ts'
+import { KIB, MIB } from '../core/base/units.ts'
+import { integer } from '../core/edge/settings/setting-types.ts'
 
 export const DAY_MS = 86_400_000
 

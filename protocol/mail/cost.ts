@@ -1,8 +1,8 @@
-// What a mailbox's writes cost in storage (protocol/core/budget/machine.ts). Each cost includes the rows that will delete the data, so
+// What a mailbox's writes cost in storage (protocol/core/edge/budget/machine.ts). Each cost includes the rows that will delete the data, so
 // reading, acknowledging and deleting mail are always free.
 
-import type { Cost } from '../core/budget/machine.ts'
-import { KIB } from '../core/units.ts'
+import { KIB } from '../core/base/units.ts'
+import type { Cost } from '../core/edge/budget/machine.ts'
 import { MAIL_TTL_MAX_MS } from './limits.ts'
 import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 

@@ -1,6 +1,6 @@
 // Limits of mail on a client's device: its outbox, its inbox, and the state that it keeps.
 
-import { KIB, MIB } from '../core/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
 
 /** A message is stored on the device if a link has not delivered it within this time. Nearly all acknowledgements are faster. */
 export const MAIL_KEEP_AFTER_MS = 250

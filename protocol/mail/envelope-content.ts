@@ -1,6 +1,6 @@
 // Encodes and decodes the content of an envelope. README.md has the layout. Decoding returns undefined if the bytes are invalid.
 
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 
 export const MESSAGE_ID_BYTES = 16
 export const ACCESS_KEY_BYTES = 32

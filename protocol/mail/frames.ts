@@ -1,9 +1,9 @@
 // Encodes and decodes the frames of a mailbox socket. They are not in codec.ts, so clients without a mailbox do not
 // load them. decodeMail throws only WireError.
 
-import { CHALLENGE_BYTES, STAMP_BYTES } from '../core/crypto/admission/layout.ts'
-import type { Priority } from '../core/priority-queue.ts'
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { CHALLENGE_BYTES, STAMP_BYTES } from '../core/admission/layout.ts'
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
+import type { Priority } from '../core/base/priority-queue.ts'
 import { nameOf } from '../core/wire/frame-registry.ts'
 import { MAIL_FRAME, MAIL_PROOF } from './frame-types.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'

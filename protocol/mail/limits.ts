@@ -1,6 +1,6 @@
 // Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a client keeps.
 
-import { KIB } from '../core/units.ts'
+import { KIB } from '../core/base/units.ts'
 
 /**
  * The sizes that an envelope can have. Each is four times the one before, so an observer learns one of four numbers. A page of text fits

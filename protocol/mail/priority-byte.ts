@@ -1,7 +1,7 @@
 // Encodes a priority as one byte: its index in `PRIORITIES`.
 
-import { PRIORITIES, type Priority } from '../core/priority-queue.ts'
-import { type Reader, WireError, type Writer } from '../core/wire/bytes.ts'
+import { type Reader, WireError, type Writer } from '../core/base/bytes.ts'
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 
 export function writePriority(to: Writer, priority: Priority): Writer {
   return to.u8(PRIORITIES.indexOf(priority))

@@ -1,7 +1,7 @@
 // Learns which direct attempts are hopeless, for each pair of providers and NAT types. Reports may be lies, so they count as votes: an
 // address prefix has one vote in a pair, whichever end of the attempt it was.
 
-import type { NatType } from '../core/paths/nat.ts'
+import type { NatType } from '../core/webrtc/paths/nat.ts'
 import {
   ATTEMPT_HALF_LIFE_MS,
   ATTEMPT_VOTES_MAX,

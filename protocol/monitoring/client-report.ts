@@ -1,7 +1,7 @@
 // A client's report to a room, once a period: its links in this room, and how many of its messages arrived since the
 // last report. It travels as a message to the feature `network` of the room. README.md says when it is sent.
 
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { CLIENT_COUNTS, type ClientCounts } from './client-counts.ts'
 import { REPORT_LINKS_MAX, REPORT_RTT_MAX_MS } from './limits.ts'
 

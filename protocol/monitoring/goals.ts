@@ -1,6 +1,6 @@
 // Compares the metrics with their goals and thresholds, and says what to do. The dashboard, the doctor and alerts show these sentences.
 
-import { type Metrics, sumMetrics } from '../core/metrics.ts'
+import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { ALERT_EVENTS_MIN, ALERT_SAMPLES_MIN, GOALS, THRESHOLDS } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
 

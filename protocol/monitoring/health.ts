@@ -1,7 +1,7 @@
 // Turns the metrics of one network into the answers of /network/health and /network/queue/stats, and judges its health.
 
-import { addMetric, type Metrics, sumMetrics } from '../core/metrics.ts'
-import { PRIORITIES, type Priority } from '../core/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
+import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../mail/frame-types.ts'
 import { HOUR_MS, MINUTE_MS, roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'

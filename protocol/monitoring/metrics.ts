@@ -1,9 +1,9 @@
-// Reads sums and percentiles from metrics (protocol/core/metrics.ts).
+// Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts).
 //
 // Round-trip times are stored as a histogram, because histograms can be added up and percentiles cannot. Each bucket is a quarter wider
 // than the one before, so a percentile is within an eighth of its real value. The bucket's number is the last word of the metric's name.
 
-import { addMetric, type Metrics } from '../core/metrics.ts'
+import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 
 type Histogram = 'edgeRtt' | 'linkRtt'
 

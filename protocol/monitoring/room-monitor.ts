@@ -4,9 +4,9 @@
 // and when the room empties, because they cost the service a second row. Rooms hibernate between events, so everything that this class
 // remembers is plain JSON that the host keeps in the attachments of the members' sockets.
 
-import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/metrics.ts'
-import { peerIdText } from '../core/peer-id.ts'
-import type { Region } from '../core/regions.ts'
+import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
+import type { Region } from '../core/edge/regions.ts'
+import { peerIdText } from '../core/identity/peer-id.ts'
 import { believedCount, COUNTED_ERRORS } from './client-counts.ts'
 import type { ClientReport } from './client-report.ts'
 import { roomLifetimeMs } from './limits.ts'

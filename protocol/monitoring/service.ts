@@ -1,7 +1,7 @@
-// What the Worker can ask of the metrics service. Objects report to the same service through `SourceService` (protocol/core/metrics.ts).
+// What the Worker can ask of the metrics service. Objects report to the same service through `SourceService` (protocol/core/edge/metrics.ts).
 
-import { type BookkeeperEnv, bookkeeper } from '../core/bookkeeper.ts'
-import { METRICS_SERVICE, type Metrics } from '../core/metrics.ts'
+import { type BookkeeperEnv, bookkeeper } from '../core/edge/bookkeeper.ts'
+import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import type { Raised } from './alerts.ts'
 import type { Attempt } from './attempts.ts'
 import type { NetworkHealth, QueueStats } from './health.ts'

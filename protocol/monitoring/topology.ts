@@ -1,7 +1,7 @@
 // The peers, rooms and links of a network, put together from the reports of its rooms. A network that is too large to show is sampled by
 // taking the peers with the smallest ids. Ids are hashes, so that sample is fair, and it is the same in every response.
 
-import type { Region } from '../core/regions.ts'
+import type { Region } from '../core/edge/regions.ts'
 import { TOPOLOGY_LINKS_MAX } from './limits.ts'
 
 export type RegionName = Region | 'unknown'

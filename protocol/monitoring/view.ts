@@ -1,6 +1,6 @@
 // Turns counts into what an operator reads: shares and percentiles, in total, by region and by cause.
 
-import { type Metrics, sumMetrics } from '../core/metrics.ts'
+import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { goalsOf } from './goals.ts'
 import { MINUTE_MS, RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'

@@ -1,6 +1,6 @@
 // Addresses of Node peers as text, and the line that adds them to an offer or an answer. Browsers ignore that line.
 
-import { isPeerId, type PeerId } from '../core/peer-id.ts'
+import { isPeerId, type PeerId } from '../core/identity/peer-id.ts'
 import { ADDRESSES_MAX } from './limits.ts'
 import type { Abilities } from './transports.ts'
 

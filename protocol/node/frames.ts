@@ -1,6 +1,6 @@
 // Frames on TCP: 1 byte for the kind, 3 for the length, then the payload. README.md says what each kind holds.
 
-import { WireError } from '../core/wire/bytes.ts'
+import { WireError } from '../core/base/bytes.ts'
 
 /** The position is the first byte of the frame. */
 const KINDS = ['control', 'bulk', 'gossip', 'hello', 'chosen', 'introduction', 'relay', 'signal'] as const

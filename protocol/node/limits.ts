@@ -1,6 +1,6 @@
 // Limits of Node peers: TCP, port mapping, and finding peers.
 
-import { KIB, MIB } from '../core/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
 
 /** Direct connections to peers of the application. Above: further peers are reached by the relay. */
 export const NODE_CONNECTIONS_MAX = 256

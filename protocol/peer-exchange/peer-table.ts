@@ -1,7 +1,7 @@
 // Stores the newest announcement of each peer. It counts against the first peer that named it. So a referrer that
 // names a thousand peers replaces only its own entries.
 
-import type { Random } from '../core/machine-interface.ts'
+import type { Random } from '../core/base/machine-interface.ts'
 import { compareVersions } from '../dht/records/precedence.ts'
 import { INTRODUCTION_MIN_MS, INTRODUCTIONS_KEPT_MAX, INTRODUCTIONS_OF_REFERRER_MAX } from './limits.ts'
 import type { Introduced } from './types.ts'

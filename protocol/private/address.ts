@@ -2,10 +2,10 @@
 //
 //   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ end 4
 
+import { Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import type { PeerId } from '../core/peer-id.ts'
-import { parsePeerId } from '../core/peer-id-parser.ts'
-import { Writer } from '../core/wire/bytes.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { parsePeerId } from '../core/identity/peer-id-parser.ts'
 import { parsed } from '../mail/crypto/layout.ts'
 import { readId } from './frames.ts'
 

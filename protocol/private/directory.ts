@@ -1,6 +1,6 @@
 // The directory of hops: what it lists, which hops it admits, and when a network is large enough.
 
-import type { PeerId } from '../core/peer-id.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, LAYER_HOPS_MIN, USERS_MIN } from './limits.ts'
 
 /** A cell passes one hop of each layer, in this order. */

@@ -5,10 +5,10 @@
 //   status  3 ‖ users 2 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
+import { type Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { PEER_ID_BYTES, type PeerId, peerIdText } from '../core/peer-id.ts'
-import { parsePeerId } from '../core/peer-id-parser.ts'
-import { type Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { PEER_ID_BYTES, type PeerId, peerIdText } from '../core/identity/peer-id.ts'
+import { parsePeerId } from '../core/identity/peer-id-parser.ts'
 import { isZero, parsed } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 

@@ -1,6 +1,6 @@
 // Random choices of hops and senders. Their `Random` must be unpredictable: it hides routes.
 
-import type { Random } from '../core/machine-interface.ts'
+import type { Random } from '../core/base/machine-interface.ts'
 
 export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
   const result = [...items]

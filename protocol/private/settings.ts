@@ -1,7 +1,7 @@
 // The settings of an edge for private routes. Peers read them in the directory.
 
-import { isPeerId } from '../core/peer-id.ts'
-import { type Given, integer, text } from '../core/settings/setting-types.ts'
+import { type Given, integer, text } from '../core/edge/settings/setting-types.ts'
+import { isPeerId } from '../core/identity/peer-id.ts'
 
 export const PRIVATE_SETTINGS = {
   PRIVATE_TICK_MS: integer(

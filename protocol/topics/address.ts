@@ -3,7 +3,7 @@
 // The relay objects of a topic are nodes of a tree. The root is '', a region is 'weur', and their
 // children are '.1' or 'weur.3.1'. So the name of a node tells its parent and its place.
 
-import { isRegion, REGIONS, type Region } from '../core/regions.ts'
+import { isRegion, REGIONS, type Region } from '../core/edge/regions.ts'
 
 export interface TopicAddress {
   readonly network: string

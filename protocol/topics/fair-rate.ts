@@ -3,7 +3,7 @@
 // All senders share one token bucket. When it is empty, quiet senders may overdraw it by one more burst.
 // A sender is quiet while it stays below half of an equal share. Busy senders wait until the debt is paid.
 
-import { FULL, type Rate, take } from '../core/rate-limit/token-bucket.ts'
+import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 
 /** Above this, the sender that was silent longest is forgotten. */
 const SENDERS_MAX = 4_096

@@ -1,7 +1,7 @@
 // The frames of a topic, between a subscriber and its relay, and between neighbours.
 // A frame is type 1, length 2, payload. One message of a socket or link holds several frames.
 
-import { Reader, WireError, Writer } from '../core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
   fromHex,

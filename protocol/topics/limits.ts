@@ -1,6 +1,6 @@
 // Limits that the relay and the subscribers of a topic share.
 
-import type { Rate } from '../core/rate-limit/token-bucket.ts'
+import type { Rate } from '../core/base/token-bucket.ts'
 
 /** The body of a message, after compression and encryption. A frame's length has 16 bits. Above: `too-large`. */
 export const BODY_BYTES_MAX = 60 * 1_024

@@ -7,10 +7,10 @@
 // Session and time are the id of a message. The time is the edge's, in ms modulo 2^32, and always rises.
 // The previous message is the last reliable one of the same tab, so that subscribers can notice gaps. Zeros mean that there is none.
 
+import { Reader, WireError } from '../core/base/bytes.ts'
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { type PeerId, peerIdText } from '../core/peer-id.ts'
-import { PRIORITIES, type Priority } from '../core/priority-queue.ts'
-import { Reader, WireError } from '../core/wire/bytes.ts'
+import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
 import { BODY_BYTES_MAX, SPEAKERS_MAX } from './limits.ts'
 
 export const SPEAKER_SESSION_BYTES = 8

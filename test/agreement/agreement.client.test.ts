@@ -12,7 +12,7 @@ import {
   verifyDecision,
 } from '../../client/agreement/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { verdictOn } from './signed-history.ts'

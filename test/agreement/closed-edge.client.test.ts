@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { Roster } from '../../protocol/core/room-client/roster.ts'
+import { Roster } from '../../protocol/core/room/client/roster.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'

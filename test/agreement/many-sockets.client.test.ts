@@ -8,7 +8,7 @@ import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures
 import { encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_UNREAD_MAX, PEER_SOCKETS_MAX, SIGNERS_MAX } from '../../protocol/agreement/limits.ts'
-import { roomObjectName } from '../../protocol/core/names.ts'
+import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { certify, realId, realVertex } from './signed-history.ts'

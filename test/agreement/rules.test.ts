@@ -13,7 +13,7 @@ import {
   type Phase,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { Random } from '../sim/random.ts'
 import { EDGE_KEY, type Peer, voteOf, World } from './simulation/world.ts'
 

@@ -2,7 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { isOwnEntry, ORIGIN_BYTES, placeOf, readOrigin } from '../../protocol/core/origin.ts'
+import { isOwnEntry, ORIGIN_BYTES, placeOf, readOrigin } from '../../protocol/core/room/origin.ts'
 import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { offerOf } from '../support/passes.ts'
 

@@ -9,7 +9,7 @@ import type {
   TopologyInput,
   TopologyMessage,
 } from '../../protocol/connections/topology/types.ts'
-import { distanceKm, placeOf } from '../../protocol/core/origin.ts'
+import { distanceKm, placeOf } from '../../protocol/core/room/origin.ts'
 import { Random } from '../sim/random.ts'
 
 export const PLACES = [placeOf(52, 13), placeOf(41, -74), placeOf(36, 140), placeOf(-34, 151)] as const

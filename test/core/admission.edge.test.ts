@@ -3,10 +3,10 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
-import { PASS_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
-import { CAPABILITY, readPass } from '../../protocol/core/crypto/admission/pass.ts'
+import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { CAPABILITY, readPass } from '../../protocol/core/admission/pass.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
-import { TOKEN_COST, TOKENS_BURST } from '../../protocol/core/room/limits.ts'
+import { TOKEN_COST, TOKENS_BURST } from '../../protocol/core/room/server/limits.ts'
 import {
   CLOSE_CODE_BASE,
   FRAME,

@@ -3,7 +3,7 @@
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../durable-objects/core/signaling-room.ts'
-import { CLASS_CALLS_MIN } from '../../protocol/core/circuit-breaker/limits.ts'
+import { CLASS_CALLS_MIN } from '../../protocol/core/edge/circuit-breaker/limits.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../support/edge/socket.ts'

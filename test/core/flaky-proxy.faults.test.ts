@@ -3,7 +3,7 @@
 
 import { connect, createServer, type Socket } from 'node:net'
 import { expect, it } from 'vitest'
-import { MIB } from '../../protocol/core/units.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 
 it('flaky proxy: a connection that breaks delivers the beginning of the stream, without a gap', async () => {

@@ -6,14 +6,14 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { JoinOptions } from '../../client/index.ts'
-import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from '../../protocol/core/crypto/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/crypto/admission/limits.ts'
-import { peerIdOf } from '../../protocol/core/crypto/identity.ts'
+import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from '../../protocol/core/admission/layout.ts'
+import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
+import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import {
   CLOSE_CODE_BASE,
   REFUSAL,

@@ -2,7 +2,10 @@
 
 import { describe, expect, it } from 'vitest'
 import { HandshakeLimit } from '../../client/core/link/handshake-tasks.ts'
-import { HANDSHAKES_BURST, HANDSHAKES_OF_PEER_BURST } from '../../protocol/core/key-exchange/limits.ts'
+import {
+  HANDSHAKES_BURST,
+  HANDSHAKES_OF_PEER_BURST,
+} from '../../protocol/core/session/key-exchange/limits.ts'
 
 describe('handshake limit', () => {
   it('handshake limit: one peer cannot use up the answers for others', () => {

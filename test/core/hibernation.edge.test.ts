@@ -4,7 +4,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { allSettled, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { Conversation, type FrameStep, PEOPLE, type Step } from './conversation.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'

@@ -1,7 +1,7 @@
 // The HTTP interface of the edge: its routes, and the common format of its errors.
 
 import { describe, expect, it } from 'vitest'
-import { VERSION } from '../../protocol/core/version.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'

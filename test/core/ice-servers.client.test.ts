@@ -8,8 +8,8 @@ import type { EdgeInfo } from '../../client/core/edge/edge-info.ts'
 import type { Edges } from '../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { IceServers } from '../../client/core/webrtc/ice-servers.ts'
-import { DEFAULT_PATH_INFO } from '../../protocol/core/bootstrap.ts'
-import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../protocol/core/turn/limits.ts'
+import { DEFAULT_PATH_INFO } from '../../protocol/core/edge/bootstrap.ts'
+import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../protocol/core/edge/turn/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 
 const STUN = [{ urls: 'stun:stun.example' }]

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { identitiesIn, openKept } from '../../client/core/identity/identity-manager.ts'
 import type { KeptIdentity } from '../../client/index.ts'
-import { isPeerId } from '../../protocol/core/peer-id.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { as, create, directory, here, kill, program, url } from './identity-directory.ts'
 

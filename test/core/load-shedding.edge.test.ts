@@ -2,7 +2,10 @@
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { PRESSED_ADDRESS_BURST, PRESSED_PEER_BURST } from '../../protocol/core/rate-limit/request-limits.ts'
+import {
+  PRESSED_ADDRESS_BURST,
+  PRESSED_PEER_BURST,
+} from '../../protocol/core/edge/rate-limit/request-limits.ts'
 import { counters } from '../../workers/core/metrics/counters.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { offerOf, passFor } from '../support/passes.ts'

@@ -2,7 +2,7 @@
 // and members that stop pinging.
 
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { allSettled, newPeer, RoomSocket, refusedFor } from '../support/edge/socket.ts'
 import { deployedWith } from './rooms.edge.ts'

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Room, Waypost } from '../../client/index.ts'
-import { RECONNECT_GRACE_MS } from '../../protocol/core/timeouts.ts'
+import { RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'

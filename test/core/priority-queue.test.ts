@@ -2,7 +2,7 @@
 // is kept.
 
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority, PriorityQueue } from '../../protocol/core/priority-queue.ts'
+import { PRIORITIES, type Priority, PriorityQueue } from '../../protocol/core/base/priority-queue.ts'
 
 interface Item {
   readonly priority: Priority

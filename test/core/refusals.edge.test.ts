@@ -2,9 +2,13 @@
 // close the socket.
 
 import { describe, expect, it } from 'vitest'
-import { METADATA_BYTES_MAX, NAME_LENGTH_MAX, REFUSALS_BURST } from '../../protocol/core/room/limits.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import {
+  METADATA_BYTES_MAX,
+  NAME_LENGTH_MAX,
+  REFUSALS_BURST,
+} from '../../protocol/core/room/server/limits.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import {
   CLOSE_CODE_BASE,

@@ -3,8 +3,8 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { decode, encode } from '../../protocol/core/wire/codec.ts'
 import { FRAME, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { allSettled, joinOf, newPeer, RoomSocket, upgrade } from '../support/edge/socket.ts'

@@ -2,7 +2,7 @@
 
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import { roomObjectName } from '../../protocol/core/names.ts'
+import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { type GivenSettings, settings as readSettings } from '../../workers/core/settings/settings.ts'
 import edge from '../../workers/index.ts'
 

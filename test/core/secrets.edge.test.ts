@@ -3,7 +3,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, expect, it, vi } from 'vitest'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../workers/core/index.ts'
 import * as features from '../../workers/features.ts'
 import { ADMIN_TOKEN, administered } from '../support/edge/admin.ts'

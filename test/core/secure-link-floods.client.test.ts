@@ -1,8 +1,8 @@
 // Floods of a link by its carrier, and messages with one flipped bit, with real cryptography.
 
 import { afterEach, describe, expect, it } from 'vitest'
-import { Initiator } from '../../protocol/core/crypto/handshake/initiator.ts'
-import { HELD_RECORDS_BYTES_MAX, HELD_RECORDS_MAX } from '../../protocol/core/key-exchange/limits.ts'
+import { Initiator } from '../../protocol/core/session/handshake/initiator.ts'
+import { HELD_RECORDS_BYTES_MAX, HELD_RECORDS_MAX } from '../../protocol/core/session/key-exchange/limits.ts'
 import {
   type Carried,
   expectUndisturbed,

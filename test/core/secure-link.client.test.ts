@@ -2,10 +2,10 @@
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Path } from '../../client/core/link/path.ts'
-import { EpochKeys } from '../../protocol/core/crypto/records/epoch.ts'
-import { OLD_EPOCH_MS } from '../../protocol/core/crypto/records/receiver.ts'
-import { STEP_MS } from '../../protocol/core/crypto/records/sender.ts'
-import { OPENING_BYTES_MAX, OPENING_OVERHEAD_BYTES } from '../../protocol/core/key-exchange/limits.ts'
+import { OPENING_BYTES_MAX, OPENING_OVERHEAD_BYTES } from '../../protocol/core/session/key-exchange/limits.ts'
+import { EpochKeys } from '../../protocol/core/session/records/epoch.ts'
+import { OLD_EPOCH_MS } from '../../protocol/core/session/records/receiver.ts'
+import { STEP_MS } from '../../protocol/core/session/records/sender.ts'
 import { type End, frame, meet, securePair } from './secure-link-pair.ts'
 
 const open: End[] = []

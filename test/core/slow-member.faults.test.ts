@@ -3,9 +3,9 @@
 // has missed only the refused messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { UNREAD_BYTES_MAX } from '../../protocol/core/room/limits.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { decode, encode } from '../../protocol/core/wire/codec.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { NodeMember, newJoin, roomUrl } from '../support/node-member.ts'

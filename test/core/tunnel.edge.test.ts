@@ -6,12 +6,12 @@ import {
   encodeEvent,
   LineSplitter,
   type TunnelEvent,
-} from '../../protocol/core/tunnel/events.ts'
+} from '../../protocol/core/edge/tunnel/events.ts'
 import {
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_POST_LENGTH_MAX,
   TUNNELS_HELD_MAX,
-} from '../../protocol/core/tunnel/limits.ts'
+} from '../../protocol/core/edge/tunnel/limits.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../workers/core/tunnel/tunnel.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'

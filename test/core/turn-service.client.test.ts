@@ -4,7 +4,11 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { TURN_RETRY_MS, TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../protocol/core/turn/limits.ts'
+import {
+  TURN_RETRY_MS,
+  TURN_UPSTREAM_BYTES_MAX,
+  TURN_UPSTREAM_MS,
+} from '../../protocol/core/edge/turn/limits.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { passFor } from '../support/passes.ts'
 

@@ -3,7 +3,7 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type CallLimits, within } from '../../client/core/features/within.ts'
 import { nowMs } from '../../client/core/machine-runner.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())

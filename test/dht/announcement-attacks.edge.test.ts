@@ -1,8 +1,8 @@
 // An attacker invents peers and regions, so that the edge recommends them. An honest peer announces itself too.
 
 import { expect, it } from 'vitest'
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { rootOf } from '../../protocol/dht/shard-name.ts'
 import { ask, newAddress } from '../core/gate-requests.edge.ts'

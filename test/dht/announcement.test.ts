@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import {
   type Announcement,
   encodeAnnouncement,

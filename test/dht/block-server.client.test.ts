@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { BlockServer } from '../../client/dht/block-server.ts'
-import type { PeerId } from '../../protocol/core/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { AnswerReader, type BlockAnswer, encodeWant } from '../../protocol/dht/block-exchange/frames.ts'
 import { SERVED_MAX, SERVED_OF_PEER_MAX } from '../../protocol/dht/content-limits.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'

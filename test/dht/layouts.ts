@@ -1,6 +1,6 @@
 // Records with constant keys and signatures, for tests of their layout.
 
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
 import { coveredProvided, encodeHead, type ProvidedTerms } from '../../protocol/dht/records/provider-list.ts'
 import { coveredRecord, encodeSigned, type SignedTerms } from '../../protocol/dht/records/signed-record.ts'

@@ -1,7 +1,7 @@
 // The setting for regions, the order in which they are asked, and requests while some of them fail.
 
 import { describe, expect, it } from 'vitest'
-import { REGIONS } from '../../protocol/core/regions.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { ROOTS, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'

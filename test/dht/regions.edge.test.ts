@@ -3,8 +3,8 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
 import { rootOf, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import type { Key, ShardRequest } from '../../protocol/dht/types.ts'

@@ -2,7 +2,7 @@
 // shard. It stores no other records there.
 
 import { describe, expect, it } from 'vitest'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../protocol/dht/records/value.ts'
 import { cachePlaceOf, keepValue } from '../../workers/dht/value-cache.ts'
 import { ask, newPeer, putRecord, putValue, randomBytes, signs, suite } from './http.edge.ts'

@@ -3,7 +3,7 @@
 // Each rule is a generator that yields a sentence for each violation. The rules know only what an application could know, plus the times
 // of the faults. They excuse a lost message only for a reason that the contract gives: the receiver ended, or it was told of the loss.
 
-import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/timeouts.ts'
+import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { type ClientName, type Key, numberOf, type Recorded, senderOf, type Violation } from './events.ts'
 import { type Call, Timeline } from './timeline.ts'
 

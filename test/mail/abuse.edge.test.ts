@@ -2,9 +2,9 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
-import { TOKENS_BURST } from '../../protocol/core/room/limits.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { TOKENS_BURST } from '../../protocol/core/room/server/limits.ts'
 import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'

@@ -5,9 +5,9 @@ import { openSuite } from '../../client/core/crypto-suite.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailState } from '../../client/mail/state.ts'
 import type { Changes } from '../../client/mail/storage.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import { KIB } from '../../protocol/core/units.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import { joinBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAIL_INBOX_BYTES_MAX,

@@ -3,7 +3,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
-import { CALL_TIMEOUT_MS, OBJECT_CALLS_MIN } from '../../protocol/core/circuit-breaker/limits.ts'
+import { CALL_TIMEOUT_MS, OBJECT_CALLS_MIN } from '../../protocol/core/edge/circuit-breaker/limits.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'

@@ -4,8 +4,8 @@
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { MAIL_FRAME, MAIL_PROOF } from '../../protocol/mail/frame-types.ts'
 import {
   decodeMail,

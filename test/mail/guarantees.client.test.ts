@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { hostOf } from '../../client/core/features/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
-import { WaypostError } from '../../protocol/core/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MAIL_LINK_STALL_MS } from '../../protocol/mail/device-limits.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -1,8 +1,8 @@
 // A malicious peer. It seals any content with the functions of the protocol.
 
 import { openSuite } from '../../client/core/crypto-suite.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
-import { encodeCbor } from '../../protocol/core/wire/cbor.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'

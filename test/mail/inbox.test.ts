@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { Inbox, type InboxMessage } from '../../client/mail/inbox.ts'
-import type { Priority } from '../../protocol/core/priority-queue.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
 it('inbox: delivers by priority, and within a priority in the order of arrival', () => {
   const inbox = new Inbox()

@@ -6,8 +6,8 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import type { Priority } from '../../protocol/core/priority-queue.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 
 export interface EnvelopeOnDisk {

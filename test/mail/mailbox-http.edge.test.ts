@@ -2,9 +2,9 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { CAPABILITY } from '../../protocol/core/crypto/admission/pass.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
+import { CAPABILITY } from '../../protocol/core/admission/pass.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'

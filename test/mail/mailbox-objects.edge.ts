@@ -2,7 +2,7 @@
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import type { PeerId } from '../../protocol/core/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 

@@ -1,16 +1,16 @@
 // Owners of mailboxes and senders, for tests and benchmarks of the edge. Their keys and proofs are real. Their
 // envelopes are random bytes, since these tests never open one. Runs in Node and in workerd.
 
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import { readChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/crypto/admission/limits.ts'
-import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../protocol/core/crypto/admission/proof-of-work-solver.ts'
-import { peerIdOf } from '../../protocol/core/crypto/identity.ts'
+import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import { readChallenge } from '../../protocol/core/admission/challenge.ts'
+import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
+import { sha256Block, stampSearcher } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { concat, SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
-import { type PeerId, peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdOf } from '../../protocol/core/identity/keys.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SIGN_PREKEYS } from '../../protocol/mail/crypto/labels.ts'
 import { leafOf, treeOf } from '../../protocol/mail/crypto/merkle-tree.ts'
 import { coveredHead, signedHead, writeOneTime } from '../../protocol/mail/crypto/prekey-publication.ts'

@@ -3,8 +3,8 @@
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { service } from '../monitoring/network.edge.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'

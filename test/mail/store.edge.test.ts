@@ -10,8 +10,8 @@ import {
   SqliteEnvelopeStore,
   SqliteOwnerStore,
 } from '../../durable-objects/mail/sqlite-store.ts'
-import { PRIORITIES, type Priority } from '../../protocol/core/priority-queue.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { PRIORITIES, type Priority } from '../../protocol/core/base/priority-queue.ts'
 import { NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
 import type { StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { newPeer } from '../support/edge/socket.ts'

@@ -2,7 +2,7 @@
 // Pages report their direct attempts to a real edge, and skip those that it has learned to be hopeless.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import type { AttemptInfo } from '../../protocol/core/bootstrap.ts'
+import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom } from '../support/clients.ts'
 import { comingFrom, LocalEdge } from '../support/local-edge.ts'

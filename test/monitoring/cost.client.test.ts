@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openClient } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 

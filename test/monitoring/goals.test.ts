@@ -1,7 +1,7 @@
 // The metrics of a deployment: what clients report, the shape of rooms, thresholds, and the life of alerts.
 
 import { describe, expect, it } from 'vitest'
-import type { Metrics } from '../../protocol/core/metrics.ts'
+import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts } from '../../protocol/monitoring/alerts.ts'
 import { encodeReport, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { goalsOf, thresholdAlerts } from '../../protocol/monitoring/goals.ts'

@@ -3,7 +3,7 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { roomObject } from '../core/rooms.edge.ts'
 import { ask } from '../support/edge/request.ts'

@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import type { MetricsService } from '../../durable-objects/monitoring/metrics-service.ts'
-import { bookkeeper, bookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { bookkeeper, bookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { type ClientReport, encodeReport } from '../../protocol/monitoring/client-report.ts'
 import { linkMetrics } from '../../protocol/monitoring/room-monitor.ts'

@@ -1,7 +1,7 @@
 // The dashboard's page "Operations", and the webhook, on an edge with a planted fault.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { packedDashboard } from '../../scripts/build-dashboard.ts'
 import { seriousFindings } from '../dashboard/axe.ts'
 import { TestBrowser } from '../support/browser.ts'

@@ -1,7 +1,7 @@
 // Reports of rooms for tests: members with given ids, and links between them.
 
-import type { Metrics } from '../../protocol/core/metrics.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { Metrics } from '../../protocol/core/edge/metrics.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Path, RegionName, ReportedRoom } from '../../protocol/monitoring/topology.ts'
 
 /** Returns the id of a peer. Ids are evenly spread, as hashes are, and depend only on the number. */

@@ -2,8 +2,8 @@
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import type { BookkeeperEnv } from '../../protocol/core/bookkeeper.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { TOPOLOGY_LINKS_MAX, WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { askWith } from '../core/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'

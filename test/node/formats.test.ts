@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { gatewayIn } from '../../client/node/gateway.ts'
 import { isOnLink, mayDial } from '../../client/node/own-addresses.ts'
-import { WireError } from '../../protocol/core/wire/bytes.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
 import {
   abilitiesIn,
   addressText,

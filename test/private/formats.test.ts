@@ -2,9 +2,9 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { encodeAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { openBox, type Payload, sealBoxes } from '../../protocol/private/crypto/boxes.ts'

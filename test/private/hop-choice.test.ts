@@ -1,7 +1,7 @@
 // Which entry and delivery hop a user chooses.
 
 import { expect, it } from 'vitest'
-import type { PeerId } from '../../protocol/core/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { Hop } from '../../protocol/private/directory.ts'
 import { type ChoicePorts, HopChoice } from '../../protocol/private/sender/hop-choice.ts'
 

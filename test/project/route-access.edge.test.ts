@@ -5,10 +5,10 @@
 
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../client/token.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { mailSubprotocols } from '../../protocol/mail/mailbox/upgrade-headers.ts'
 import type { Route } from '../../workers/core/feature.ts'

@@ -3,8 +3,8 @@
 
 import { Validator } from '@cfworker/json-schema'
 import { expect, it } from 'vitest'
-import { isRoomName } from '../../protocol/core/names.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { isRoomName } from '../../protocol/core/base/names.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { JSON_TYPE, roomName, type Schema } from '../../workers/core/schema.ts'
 import { type Parts, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
 

@@ -1,8 +1,8 @@
 // A replacement for cryptography that costs less than toy-suite.ts, which spends a third of a schedule on SHA-256.
 // One checksum of 64 bits stands for the hash, the tags and the signatures. It notices each wrong key and damaged byte, but stops no forger.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
 import { toySuite } from './toy-suite.ts'
 
 /** Returns the checksum of the joined parts. Beyond 32 bytes, it is padded with zeros. */

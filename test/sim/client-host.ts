@@ -2,12 +2,12 @@
 // connected as in client/. The scenario makes direct connections (direct-line.ts), because the
 // negotiation of browsers is not simulated.
 
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
-import { RoomClientMachine } from '../../protocol/core/room-client/machine.ts'
-import type { KnownMember } from '../../protocol/core/room-client/roster.ts'
-import type { RoomClientEffect, RoomClientInput } from '../../protocol/core/room-client/types.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+import type { RoomClientEffect, RoomClientInput } from '../../protocol/core/room/client/types.ts'
 import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { decode } from '../../protocol/core/wire/codec.ts'
 import { PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'

@@ -1,6 +1,6 @@
 // The edge in the simulation. Each room runs the unchanged room machine in memory.
 
-import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../protocol/core/room/config.ts'
+import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../protocol/core/room/server/config.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { Line, type LineEnd, type Network } from './network.ts'

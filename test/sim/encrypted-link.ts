@@ -4,10 +4,10 @@
 
 import { bothEnds, type Path } from '../../client/core/link/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'
-import type { MemberAddress } from '../../protocol/core/crypto/handshake/channel-binding.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../protocol/core/link/path-health.ts'
+import type { MemberAddress } from '../../protocol/core/session/handshake/channel-binding.ts'
 import type { LinkListener } from './link-host.ts'
 import { MachineHost } from './machine-host.ts'
 import { simulatedTime } from './simulated-time.ts'

@@ -1,9 +1,9 @@
 // The keys of simulated clients: an identity for each name, and a fast replacement for cryptography.
 
-import { type Identity, identityFromSeed } from '../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { RoomClientMachine } from '../../protocol/core/room-client/machine.ts'
-import type { KnownMember } from '../../protocol/core/room-client/roster.ts'
+import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
+import type { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { KeyedLink, type Seen } from './encrypted-link.ts'
 import type { LinkListener } from './link-host.ts'
 import type { World } from './simulator.ts'

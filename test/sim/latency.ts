@@ -4,7 +4,7 @@
 // the project.
 
 import { existsSync, readFileSync } from 'node:fs'
-import type { Region } from '../../protocol/core/regions.ts'
+import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { Random } from './random.ts'
 
 /** Returns the latency of one direction in ms. It is the same in both directions. */

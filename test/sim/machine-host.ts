@@ -1,7 +1,7 @@
 // Runs a machine in virtual time, as client/core/machine-runner.ts runs it in a page. Throws if a
 // machine wakes again and again at the same time.
 
-import type { Machine } from '../../protocol/core/machine-interface.ts'
+import type { Machine } from '../../protocol/core/base/machine-interface.ts'
 import type { Planned, World } from './simulator.ts'
 
 /** A machine that wakes more often at the same time is in an endless loop. */

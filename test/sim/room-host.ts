@@ -1,18 +1,18 @@
 // Runs the unchanged room machine in memory. Plain values replace the sockets and attachments of
 // durable-objects/. The simulator and the tests of the room share it.
 
-import { GRANT_BYTES } from '../../protocol/core/crypto/admission/pass.ts'
-import { DropCounts } from '../../protocol/core/drops.ts'
-import type { RoomConfig } from '../../protocol/core/room/config.ts'
-import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/limits.ts'
+import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { DropCounts } from '../../protocol/core/base/drops.ts'
+import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import {
   type Members,
   type RoomEffect,
   type RoomInput,
   RoomMachine,
-} from '../../protocol/core/room/machine.ts'
-import { type Member, packMember, unpackMember } from '../../protocol/core/room/member.ts'
-import { equalBytes } from '../../protocol/core/wire/bytes.ts'
+} from '../../protocol/core/room/server/machine.ts'
+import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'

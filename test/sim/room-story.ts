@@ -1,7 +1,7 @@
 // Clients around one edge, with a record of all messages. Checks that each message arrives once and
 // in order. Measures how long clients see a peer that has gone.
 
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { Client, type ClientListener } from './client-host.ts'
 import { EdgeNode } from './edge-node.ts'

@@ -2,9 +2,9 @@
 // addresses. Only links and keys run here, without the room machine. So these rooms can behave
 // worse than real ones.
 
-import type { Identity } from '../../protocol/core/crypto/identity.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import type { Identity } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { KeyedLine } from './encrypted-line.ts'
 import { KeyedLink, type Seen } from './encrypted-link.ts'

@@ -1,7 +1,7 @@
 // A random schedule of two peers in several rooms. At the end, one room works well. Then all
 // messages must have arrived once and in order, and new ones must arrive soon.
 
-import { identityFromSeed } from '../../protocol/core/crypto/identity.ts'
+import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { seededLatency } from './latency.ts'
 import { FINE, Network, ROUGH, type Weather } from './network.ts'

@@ -1,10 +1,10 @@
 // A member's view of a room, from nothing but the frames that it received. It throws if the room
 // announces a member twice, or removes one that was not there (invariant 3 of
-// protocol/core/room/machine.ts). It uses no platform API, so tests in Node, in workerd and in the
+// protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in workerd and in the
 // simulator share it.
 
-import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/negotiation/limits.ts'
-import { isOwnEntry } from '../../protocol/core/origin.ts'
+import { isOwnEntry } from '../../protocol/core/room/origin.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Frame, LeftFrame, RosterMember } from '../../protocol/core/wire/frames.ts'
 import { toHex } from '../core/wire/notation.ts'
 

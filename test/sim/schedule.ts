@@ -18,7 +18,7 @@ const ROOMS: readonly RoomWeather[] = [
   { lossShare: 0.15, duplicateShare: 0.1, lateShare: 0.2 },
   { lossShare: 0.4, duplicateShare: 0, lateShare: 0.1 },
 ]
-/** After a storm, every member sees all others within this time. Its limits are those of protocol/core/room-client/. */
+/** After a storm, every member sees all others within this time. Its limits are those of protocol/core/room/client/. */
 const SETTLES_MS = 90_000
 /**
  * After a storm, all of its messages are settled within this time. The slowest case is a dead

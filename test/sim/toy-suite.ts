@@ -4,6 +4,7 @@
 // it does all its work synchronously. Only simulations may import it.
 
 import { hash } from 'node:crypto'
+import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import {
   type AeadKey,
   concat,
@@ -12,7 +13,6 @@ import {
   type SigningKey,
   type Suite,
 } from '../../protocol/core/crypto/suite.ts'
-import { equalBytes, utf8 } from '../../protocol/core/wire/bytes.ts'
 
 const [KEM, SIGN, SEAL, MAC] = ['toy kem', 'toy signature', 'toy seal', 'toy mac'].map(utf8) as [
   Uint8Array,

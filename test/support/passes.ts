@@ -2,15 +2,15 @@
 // so they need no proof of work. This module also builds the subprotocols of raw sockets. It runs
 // in Node and in workerd.
 
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/crypto/admission/keys.ts'
-import { PASS_LIFETIME_MS } from '../../protocol/core/crypto/admission/limits.ts'
-import { EVERY_CAPABILITY, mintPass } from '../../protocol/core/crypto/admission/pass.ts'
-import { stampPlace } from '../../protocol/core/crypto/admission/proof-of-work.ts'
-import { peerIdOf } from '../../protocol/core/crypto/identity.ts'
+import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
+import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
+import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
+import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 

@@ -3,7 +3,7 @@
 
 import type { Waypost } from '../../client/core/api/types.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/timeouts.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { type Call, type Client, NEVER } from '../sim/clients/application.ts'
 import type { Unmet } from '../sim/clients/contract.ts'
 import type { Faults } from '../sim/clients/faults.ts'

@@ -7,7 +7,7 @@ import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { encodeFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 

@@ -1,7 +1,7 @@
 // The relay machine against hostile and slow subscribers.
 
 import { expect, it } from 'vitest'
-import { readSettings } from '../../protocol/core/settings/setting-types.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { FairRate } from '../../protocol/topics/fair-rate.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { RELAYED_AGE_MAX_MS } from '../../protocol/topics/limits.ts'

@@ -1,8 +1,8 @@
 // Speakers and messages of the real layout, without cryptography. The last byte of a signature says whether it is forged.
 
+import { Writer } from '../../protocol/core/base/bytes.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { Writer } from '../../protocol/core/wire/bytes.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {
   ED25519,

@@ -8,8 +8,8 @@ import {
   type RoomLists,
   settingOfRoom,
 } from '../../protocol/agreement/settings.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'

@@ -1,10 +1,10 @@
 // Checks the deployment's ADMIN_TOKEN. The comparison takes as long for every wrong token.
 // Wrong tokens lock no address out: 32 random bytes cannot be guessed, and the administrator may share that address.
 
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { utf8 } from '../../protocol/core/wire/bytes.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'
 import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'

@@ -1,11 +1,11 @@
 // The keys and state with which the edge decides admission. Made at first use, and kept while the
 // settings stay the same, because making keys takes hashes.
 
-import { difficulty, PassLoad } from '../../protocol/core/crypto/admission/difficulty.ts'
-import { type KeyRing, keyRing } from '../../protocol/core/crypto/admission/keys.ts'
-import { PASSES_PER_SECOND_CALM, STAMP_BITS_MAX } from '../../protocol/core/crypto/admission/limits.ts'
-import type { PassIssuer } from '../../protocol/core/crypto/admission/pass-issuer.ts'
-import { ReplayCache } from '../../protocol/core/crypto/admission/replay-cache.ts'
+import { difficulty, PassLoad } from '../../protocol/core/admission/difficulty.ts'
+import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
+import { PASSES_PER_SECOND_CALM, STAMP_BITS_MAX } from '../../protocol/core/admission/limits.ts'
+import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
+import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
 import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
 import { type PlatformSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'

@@ -2,21 +2,17 @@
 //
 // A pass travels in a header, never in an address, because addresses end up in logs and histories.
 
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
-import { CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/crypto/admission/pass.ts'
-import {
-  decidePass,
-  type GivenPass,
-  PASS_REQUEST_BYTES,
-} from '../../protocol/core/crypto/admission/pass-issuer.ts'
-import { socketOfRoom } from '../../protocol/core/crypto/admission/pass-request.ts'
-import type { AdmissionRefusal } from '../../protocol/core/crypto/admission/refusals.ts'
-import { sessionOf } from '../../protocol/core/crypto/identity.ts'
+import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../protocol/core/admission/layout.ts'
+import { CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/admission/pass.ts'
+import { decidePass, type GivenPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
+import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
+import type { AdmissionRefusal } from '../../protocol/core/admission/refusals.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'

@@ -13,8 +13,8 @@ import {
   AUDIT_VALUE_LENGTH_MAX,
   type AuditDetails,
   type AuditService,
-} from '../../protocol/core/audit.ts'
-import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
+} from '../../protocol/core/edge/audit.ts'
+import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { addressOf } from './middleware/client-address.ts'
 import { count, described, json, list, ms, nullable, object, text } from './schema.ts'

@@ -1,8 +1,8 @@
-// Decides who pays for what a request writes (protocol/core/budget/machine.ts), and pays for it.
+// Decides who pays for what a request writes (protocol/core/edge/budget/machine.ts), and pays for it.
 
-import { Budget, type Payer } from '../../protocol/core/budget/budget.ts'
-import { PAYERS } from '../../protocol/core/budget/limits.ts'
-import type { Cost } from '../../protocol/core/budget/machine.ts'
+import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
+import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 

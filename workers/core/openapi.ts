@@ -1,6 +1,6 @@
 // Makes /openapi.json from the routes of all features.
 
-import { VERSION } from '../../protocol/core/version.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
 import type { EdgeFeature, Route } from './feature.ts'
 import {
   type Body,

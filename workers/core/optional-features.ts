@@ -5,7 +5,7 @@
 //
 // The core has to know the paths of these features, so that it can name the missing line even if their code is not in the bundle.
 
-import { text } from '../../protocol/core/settings/setting-types.ts'
+import { text } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { SocketRefusal } from './refusal.ts'
 
 interface OptionalFeature {

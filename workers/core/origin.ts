@@ -1,7 +1,7 @@
-// Writes a member's origin into its join of a group (protocol/core/origin.ts).
+// Writes a member's origin into its join of a group (protocol/core/room/origin.ts).
 
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { encodeOrigin, placeOf } from '../../protocol/core/origin.ts'
+import { encodeOrigin, placeOf } from '../../protocol/core/room/origin.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import type { EdgeContext } from './feature.ts'
 import { keyedHash } from './middleware/client-address.ts'

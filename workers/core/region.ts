@@ -1,8 +1,8 @@
 // The region of a request, as a location hint for Durable Objects. It is so coarse that other peers may see it.
 
-import type { Region } from '../../protocol/core/regions.ts'
+import type { Region } from '../../protocol/core/edge/regions.ts'
 
-export { REGIONS } from '../../protocol/core/regions.ts'
+export { REGIONS } from '../../protocol/core/edge/regions.ts'
 
 /** The data that Cloudflare adds to a request. A local edge has none. */
 interface Located {

@@ -1,9 +1,9 @@
 // Schemas of request parameters and bodies. A schema is a plain JSON Schema, as OpenAPI 3.1 takes it, and carries its TypeScript type.
 // Making one costs nothing when the Worker starts. validation.ts holds requests to their schemas, and tests do that for answers.
 
-import { PEER_ID_FORM } from '../../protocol/core/peer-id.ts'
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/limits.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { PEER_ID_FORM } from '../../protocol/core/identity/peer-id.ts'
+import { NAME_LENGTH_MAX } from '../../protocol/core/room/server/limits.ts'
 
 declare const type: unique symbol
 export interface Schema<T = unknown> {

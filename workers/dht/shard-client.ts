@@ -1,8 +1,8 @@
 // Sends requests to the shards of a network, first to those in the region nearest to the caller. The isolate
 // remembers the known shards. If a shard has split since then, its answer says so.
 
-import { quotaProblemOf } from '../../protocol/core/budget/quota.ts'
-import type { Region } from '../../protocol/core/regions.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { shardObjectName } from '../../protocol/dht/shard-name.ts'

@@ -1,7 +1,7 @@
 // Shared documents: opens the socket of a document's log, and says which documents have changed.
 
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
 import {
   DOCUMENT_HEADERS,
   READ_SUBPROTOCOL_PREFIX,

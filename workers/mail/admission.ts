@@ -1,9 +1,9 @@
 // Finds the mailbox of a request, and declares who may use it. The pass of an owner has the mailbox id as
 // its subject. Senders need no pass, because each envelope has its own proof.
 
-import type { Payer } from '../../protocol/core/budget/budget.ts'
-import { audienceOf } from '../../protocol/core/crypto/admission/audience.ts'
-import { parsePeerId } from '../../protocol/core/peer-id-parser.ts'
+import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
 import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type {

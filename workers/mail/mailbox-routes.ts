@@ -1,11 +1,11 @@
 // Routes of a mailbox: its socket, the prekeys that its owner publishes, and the access rules for senders.
 
-import { makeChallenge } from '../../protocol/core/crypto/admission/challenge.ts'
-import { SCOPE } from '../../protocol/core/crypto/admission/layout.ts'
+import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../protocol/core/admission/layout.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { KIB } from '../../protocol/core/units.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../protocol/core/wire/base64url-decoder.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'

@@ -1,9 +1,9 @@
 // Takes reports of direct attempts, and tells clients which attempts are hopeless. An isolate exchanges both with the metrics service when
 // it sends its own report (isolate-report.ts), so no request waits for the service.
 
-import type { AttemptInfo } from '../../protocol/core/bootstrap.ts'
-import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/paths/limits.ts'
-import { NAT_TYPES } from '../../protocol/core/paths/nat.ts'
+import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
+import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
+import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
 import { ATTEMPT_REPORT_BYTES_MAX, ATTEMPTS_WAITING_MAX } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'

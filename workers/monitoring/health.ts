@@ -1,6 +1,6 @@
 // The routes for the health of a network and for the messages that wait in its mailboxes.
 
-import { REGIONS } from '../../protocol/core/regions.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'

@@ -1,7 +1,7 @@
 // Health, topology and metrics of a network. They include data of mailboxes, shards and the blacklist, so this feature needs those.
 
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { REPORT_SETTING } from '../../protocol/core/report-period.ts'
+import { REPORT_SETTING } from '../../protocol/core/edge/report-period.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import { described, ms, text } from '../core/schema.ts'

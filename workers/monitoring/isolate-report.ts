@@ -2,8 +2,8 @@
 // clients have reported. An isolate may be evicted after any request, so the first request that has something to report stays alive
 // through `waitUntil` for a while, and then sends everything that has been collected. No response waits for that.
 
-import { addMetric } from '../../protocol/core/metrics.ts'
-import { type ReportSettings, reportEveryMs } from '../../protocol/core/report-period.ts'
+import { addMetric } from '../../protocol/core/edge/metrics.ts'
+import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'

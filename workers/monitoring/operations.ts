@@ -1,6 +1,6 @@
 // Routes for operators: the metrics and alerts of the whole deployment, and a test of the webhook.
 
-import { secret } from '../../protocol/core/settings/setting-types.ts'
+import { secret } from '../../protocol/core/edge/settings/setting-types.ts'
 import { GOAL_STATES } from '../../protocol/monitoring/goals.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'

@@ -1,6 +1,6 @@
 // The metrics of networks in GET /metrics. They are the same in every isolate, so they have no `isolate` label.
 
-import { PRIORITIES } from '../../protocol/core/priority-queue.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
 import type { NetworkStatus } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../core/feature.ts'

@@ -1,7 +1,7 @@
 // Routes of the directory of hops. Every peer reads the whole list, so a request reveals no contact.
 
-import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
-import { peerIdText } from '../../protocol/core/peer-id.ts'
+import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import {
   censusOf,

@@ -2,7 +2,7 @@
 // classes, which create the edge's real object from the current deployment and meter every event that they pass on to it.
 
 import { DurableObject } from 'cloudflare:workers'
-import { parseBookkeeperName } from '../../protocol/core/bookkeeper.ts'
+import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
 import { type PlatformOptions, SOCKET_HEADER } from '../../protocol/testing/controls.ts'
 import {
   checkLimits,

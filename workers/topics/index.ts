@@ -1,7 +1,7 @@
 // Topics: admits a subscriber as a room would, and finds the relay object that has room for it.
 
-import { peerIdText } from '../../protocol/core/peer-id.ts'
-import { toBase64url } from '../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   isNode,
   RELAY_HEADER,

@@ -1,7 +1,7 @@
 // Lists the topics of a network, for the dashboard.
 
-import { bookkeeper } from '../../protocol/core/bookkeeper.ts'
-import { METRICS_SERVICE, type SourceService } from '../../protocol/core/metrics.ts'
+import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import { METRICS_SERVICE, type SourceService } from '../../protocol/core/edge/metrics.ts'
 import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { Route } from '../core/feature.ts'
 import { count, described, flag, json, list, ms, networkName, object, text } from '../core/schema.ts'

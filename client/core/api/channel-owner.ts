@@ -1,9 +1,9 @@
 // The parts of a room, or of the client, that channels use, and the messages that pass between them.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { isPosition, type Position } from '../../../protocol/core/room-delivery/messages.ts'
-import { WireError } from '../../../protocol/core/wire/bytes.ts'
-import { decodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'

@@ -1,12 +1,12 @@
 // Named channels of one room, or of the client: typed messages, requests with replies, and messages that wait for a listener.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/negotiation/limits.ts'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
-import { POSITION_BYTES_MAX } from '../../../protocol/core/room-delivery/messages.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import { checkChoice, checkDuration, checkOptions } from '../options.ts'
 import type { Tab } from '../types.ts'

@@ -1,7 +1,7 @@
 // Checks and merges changes of our own presence.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
 /** Bytes of a presence. It is sent whole with each change, and fits into the room's roster. Above this: `too-large`. */
 const PRESENCE_BYTES_MAX = 960

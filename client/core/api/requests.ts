@@ -1,11 +1,11 @@
 // Requests of one room, or of the client: waits for replies, and sends those of our listeners.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
-import { POSITION_BYTES_MAX } from '../../../protocol/core/room-delivery/messages.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { nowMs, setAlarm } from '../machine-runner.ts'
 import type { Tab } from '../types.ts'
 import type { ChannelOwner, ReceivedMessage } from './channel-owner.ts'

@@ -1,20 +1,20 @@
 // The `Room` that applications get. It decides nothing about members by itself: it is a view of the membership machine
-// (protocol/core/membership/machine.ts), and leaves the order and repair of messages to ../room/room-delivery.ts.
+// (protocol/core/room/membership/machine.ts), and leaves the order and repair of messages to ../room/room-delivery.ts.
 //
 // A received message passes three stations: `#admit` waits until its sender is a member, the inbox waits until it is the next in order, and
 // `#deliver` hands it to its channel.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
   type Reach,
-} from '../../../protocol/core/membership/machine.ts'
-import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room-client/roster.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+} from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientFeatures } from '../features/feature-host.ts'
 import { loadPersistently } from '../lazy-code.ts'

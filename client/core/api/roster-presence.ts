@@ -1,9 +1,9 @@
 // Presence in large rooms. The edge keeps it in the roster, encrypted with a key that members give each other. So a newcomer needs
 // a link to one member, not to all, to see everyone. Loaded when a room becomes large.
 
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { RoomConnection } from '../room/room-connection.ts'

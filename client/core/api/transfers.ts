@@ -4,10 +4,10 @@
 // peer's client has accepted the stream, which is its promise to hand the stream to the application. A file is a stream whose header also
 // describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it declines.
 
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/wire/cbor.ts'
 import { checkOptions } from '../options.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tab } from '../types.ts'

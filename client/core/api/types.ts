@@ -2,8 +2,8 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { ErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
+import type { ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 
 export type { ErrorCode, Priority, WaypostError }
 

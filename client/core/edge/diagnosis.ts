@@ -1,7 +1,7 @@
 // Finds out why a socket failed: the address may be no edge, or the network may block WebSockets.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { SOCKET_PROBE_MS } from '../../../protocol/core/tunnel/limits.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SOCKET_PROBE_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
 import type { Edge } from './edge.ts'
 import { openWebSocket } from './web-socket.ts'
 

@@ -1,5 +1,9 @@
 // Asks an edge about itself with GET /v1/bootstrap: ICE servers, the client's region, and other edges.
 
+import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type AttemptInfo,
   type IceServer,
@@ -7,13 +11,9 @@ import {
   parseAttemptInfo,
   parseIceServers,
   parsePathInfo,
-} from '../../../protocol/core/bootstrap.ts'
-import { readChallenge } from '../../../protocol/core/crypto/admission/challenge.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
+} from '../../../protocol/core/edge/bootstrap.ts'
+import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
-import { REGION_LENGTH_MAX } from '../../../protocol/core/regions.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Storage } from '../identity/storage.ts'
 

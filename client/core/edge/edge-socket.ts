@@ -1,8 +1,8 @@
 // Sockets to an edge, for a machine that keeps one open (protocol/core/reconnecting-socket/): gets the pass, opens the socket, and reports what
 // happens on it.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { isReservedName } from '../../../protocol/core/names.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type {
   SocketEffect,
   SocketInput,

@@ -1,17 +1,17 @@
 // One edge, as the client uses it: its address, and the pass that admits the client there.
 
-import { audienceOf } from '../../../protocol/core/crypto/admission/audience.ts'
-import { STAMP_BYTES } from '../../../protocol/core/crypto/admission/layout.ts'
-import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/crypto/admission/limits.ts'
+import { audienceOf } from '../../../protocol/core/admission/audience.ts'
+import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,
-} from '../../../protocol/core/crypto/admission/pass-request.ts'
+} from '../../../protocol/core/admission/pass-request.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { WaypostError } from '../../../protocol/core/errors.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'

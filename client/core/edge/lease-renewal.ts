@@ -1,6 +1,6 @@
 // Renews the lease of a socket on a closed edge. The edge sets no timers for leases, so it tells the client when to come back.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { nowMs, setAlarm } from '../machine-runner.ts'
 import type { Edge } from './edge.ts'
 import { fetchFromEdge, isNotAllowed } from './edge-fetch.ts'

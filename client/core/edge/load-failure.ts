@@ -1,6 +1,6 @@
 // The error for code that could not be loaded on demand.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
 /** Use as `import(…).catch(loadFailed)`. The network may have dropped, so callers treat the failure as temporary and import again later. */
 export function loadFailed(cause: unknown): never {

@@ -1,19 +1,19 @@
 // Does a proof of work without blocking the page: in a Web Worker, or in slices of a few milliseconds if there are no Workers (Node, a
 // strict content policy).
 
-import { type Challenge, readChallenge } from '../../../protocol/core/crypto/admission/challenge.ts'
-import { STAMP_BYTES } from '../../../protocol/core/crypto/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/crypto/admission/limits.ts'
-import { stampPlace } from '../../../protocol/core/crypto/admission/proof-of-work.ts'
+import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { stampPlace } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
   type Sha256Block,
   type StampSearcher,
   sha256Block,
   stampSearcher,
-} from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 
 export interface StampTask {
   readonly challenge: Uint8Array

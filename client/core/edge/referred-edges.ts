@@ -1,13 +1,13 @@
 // Stores and ranks the edges that peers referred this client to. See protocol/peer-exchange/.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {
   EDGE_REFERRERS_MAX,
   REFERRED_EDGE_KEPT_MS,
   REFERRED_EDGES_KEPT_MAX,
 } from '../../../protocol/core/failover/limits.ts'
-import type { ReferredEdge } from '../../../protocol/core/referred-edge.ts'
-import { rendezvousOrder } from '../../../protocol/core/rendezvous-hash.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { ReferredEdge } from '../../../protocol/core/failover/referred-edge.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeClient } from './edge.ts'
 import { edgeUrl } from './edge-info.ts'

@@ -7,10 +7,10 @@
 // refusal of that token is remembered, and the application's server is asked again only when there is a reason to.
 
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { isReservedName } from '../../../protocol/core/names.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { ConnectOptions } from '../api/types.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>

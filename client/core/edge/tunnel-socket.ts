@@ -1,8 +1,8 @@
 // A socket over HTTP, for networks that block WebSockets. Events come down in one long answer, and go up
 // in requests. Only one request is under way at a time, so the order stays.
 
-import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/tunnel/events.ts'
-import { TUNNEL_POST_LENGTH_MAX, TUNNEL_POST_PERIOD_MS } from '../../../protocol/core/tunnel/limits.ts'
+import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/edge/tunnel/events.ts'
+import { TUNNEL_POST_LENGTH_MAX, TUNNEL_POST_PERIOD_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
 import type { EdgeAddress } from './edge-info.ts'
 import { watchPageHide } from './network-change.ts'
 

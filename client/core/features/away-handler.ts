@@ -1,6 +1,6 @@
 // The interface between the core and the feature that delivers messages to offline peers. Mail implements it.
 
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { MailReceipt, Receipt, Via } from '../api/types.ts'
 import type { PeerId } from '../types.ts'
 

@@ -2,7 +2,7 @@
 // sender may see us in a room before we see the sender.
 
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room-client/limits.ts'
+import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
 import { type Handling, reject } from '../api/channel-owner.ts'
 import type { Via } from '../api/types.ts'
 import type { PeerLink } from '../link/peer-link.ts'

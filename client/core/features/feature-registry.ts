@@ -1,9 +1,9 @@
 // Connects features to one client: creates the `FeatureHost` of each, and routes messages by feature name.
 
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lacks } from '../../../protocol/core/room-client/roster.ts'
-import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handling } from '../api/channel-owner.ts'

@@ -1,7 +1,7 @@
 // Makes a call of a feature settle: at its timeout, when the caller aborts it, or when the feature closes.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { nowMs, setAlarm } from '../machine-runner.ts'
 
 export interface CallLimits {

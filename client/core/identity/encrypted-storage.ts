@@ -1,16 +1,16 @@
 // The storage of a kept identity: entries are encrypted, then written to a database of the device.
 
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import {
   decodeEntry,
   type EntryEncryption,
   encodeEntry,
   entryEncryption,
-} from '../../../protocol/core/crypto/storage/entry-encryption.ts'
-import type { StorageCrypto } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
-import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+} from '../../../protocol/core/identity/storage/entry-encryption.ts'
+import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
 /** An identity as a device keeps it. Without the key it does not open, and in a browser the key cannot be exported. */

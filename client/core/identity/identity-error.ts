@@ -1,6 +1,6 @@
 // Failures of identities that a device keeps, and what to do about each.
 
-import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
+import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 
 export const IDENTITY_HINTS: Readonly<Record<IdentityErrorCode, string>> = {
   'identity-unknown': 'See `identities.list()` for the names on this device.',

@@ -1,21 +1,21 @@
 // Creates, opens, lists, exports, imports and forgets the identities that a device keeps.
 
-import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/crypto/storage/backup.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
 import {
   newSecrets,
   type OpenProblem,
   openSecrets,
   type Secrets,
   sealSecrets,
-} from '../../../protocol/core/crypto/storage/identity-record.ts'
-import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/storage/labels.ts'
-import type { StorageCrypto } from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
-import { identityFromRoot } from '../../../protocol/core/crypto/storage/root.ts'
-import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/errors.ts'
-import { type PeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/identity/storage/identity-record.ts'
+import { FEATURE_KEY_LABEL } from '../../../protocol/core/identity/storage/labels.ts'
+import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/storage/root.ts'
 import type { Identities, KeptIdentity } from '../api/types.ts'
 import { openSuite } from '../crypto-suite.ts'
 import type { IdentityChoice } from '../types.ts'

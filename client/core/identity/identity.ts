@@ -1,9 +1,9 @@
 // The identity of this client: its key, its peer id (a hash of the key), and the id of this connection.
 
-import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/crypto/identity.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { type PeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { KeptPasses } from './kept-passes.ts'
 import type { Storage } from './storage.ts'

@@ -1,9 +1,9 @@
 // Identities in a browser: one IndexedDB database for each. Clearing the site's data or forgetting the identity closes
 // the database in all tabs.
 
-import type { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
 import type { LockOptions } from './storage.ts'
 

@@ -1,7 +1,7 @@
 // Passes that an identity keeps on its device, so that its next page need not ask for one.
 
-import { PASS_LIFETIME_MS } from '../../../protocol/core/crypto/admission/limits.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Storage } from './storage.ts'
 
 export interface HeldPass {

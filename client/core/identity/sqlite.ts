@@ -3,12 +3,12 @@
 //
 // Modules of Node come from `process`, so that bundlers of web pages have nothing to resolve.
 
+import { Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import { PEER_ID_BYTES } from '../../../protocol/core/peer-id.ts'
-import { Reader, utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
 
 interface Sqlite {

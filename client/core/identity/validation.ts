@@ -1,10 +1,10 @@
 // Checks of what applications pass in about identities: misuse throws, and names the argument.
 
+import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import {
   IDENTITY_NAME_LENGTH_MAX,
   PASSPHRASE_LENGTH_MAX,
-} from '../../../protocol/core/crypto/storage/limits.ts'
-import { isNetworkName } from '../../../protocol/core/names.ts'
+} from '../../../protocol/core/identity/storage/limits.ts'
 import { checkOptions } from '../options.ts'
 import type { IdentityChoice } from '../types.ts'
 

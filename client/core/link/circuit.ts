@@ -1,10 +1,10 @@
 // A circuit joins two tabs through a third, without the edge. To the link it looks like a room of
 // two: it relays encrypted records, and the signals for a direct connection.
 
-import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import type { RoomClientInput } from '../../../protocol/core/room-client/types.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { RoomClientInput } from '../../../protocol/core/room/client/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import { type Relay, RelayPath } from '../room/room-connection.ts'
 import type { Tab } from '../types.ts'

@@ -1,7 +1,7 @@
 // Messages that a link is delivering, each with the promise that its sender waits for.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { LinkVia } from '../types.ts'
 

@@ -1,21 +1,21 @@
 // Does the cryptography that the key exchange machine asks for, and keeps the sessions that come of it. The machine decides what
 // happens next.
 
-import { Initiator } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import { Responder } from '../../../protocol/core/crypto/handshake/responder.ts'
-import { eraseSession, type Role, type Session } from '../../../protocol/core/crypto/handshake/session.ts'
-import type { Identity } from '../../../protocol/core/crypto/identity.ts'
-import { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
+import { Responder } from '../../../protocol/core/session/handshake/responder.ts'
+import { eraseSession, type Role, type Session } from '../../../protocol/core/session/handshake/session.ts'
 import {
   HANDSHAKES_BURST,
   HANDSHAKES_OF_PEER_BURST,
   HANDSHAKES_OF_PEER_PER_SECOND,
   HANDSHAKES_PER_SECOND,
-} from '../../../protocol/core/key-exchange/limits.ts'
-import type { KeyExchangeEffect, TaskResult } from '../../../protocol/core/key-exchange/types.ts'
-import { FULL, take } from '../../../protocol/core/rate-limit/token-bucket.ts'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/session/key-exchange/limits.ts'
+import type { KeyExchangeEffect, TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
+import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { LaterKeys, Task } from './later-keys.ts'
 import type { Path } from './path.ts'
 

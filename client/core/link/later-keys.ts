@@ -1,11 +1,11 @@
 // Keys of a session that its first messages do not need: for further paths, and fresh ones for a link that lives long.
 
-import { PathJoiner } from '../../../protocol/core/crypto/handshake/path-joiner.ts'
-import type { Session } from '../../../protocol/core/crypto/handshake/session.ts'
-import { KeyUpdater } from '../../../protocol/core/crypto/records/key-update.ts'
-import type { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { TaskResult } from '../../../protocol/core/key-exchange/types.ts'
+import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
+import type { Session } from '../../../protocol/core/session/handshake/session.ts'
+import type { TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
+import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
+import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from './path.ts'
 
 /** Answers the messages of a handshake, or of a session that gets another path. */

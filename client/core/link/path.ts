@@ -1,10 +1,10 @@
 // A path carries bytes to one tab of a peer: through a room, or directly. A link uses all its paths alike.
 
-import type { Binding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import type { Hello } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import type { Role } from '../../../protocol/core/crypto/handshake/session.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { PathName } from '../../../protocol/core/path.ts'
+import type { PathName } from '../../../protocol/core/link/path.ts'
+import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 
 export interface Path {
   readonly via: PathName

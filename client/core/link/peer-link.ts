@@ -1,9 +1,10 @@
 // The link to one tab of a peer: its messages, its encryption, and the paths that lead there. A link never changes its tab. A page that
 // is reloaded is another tab, and gets another link.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/key-exchange/limits.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import {
   type LinkEffect,
@@ -11,10 +12,9 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
-import { isReservedName } from '../../../protocol/core/names.ts'
-import { DIRECT_WAITS_MS } from '../../../protocol/core/negotiation/limits.ts'
-import type { PathName } from '../../../protocol/core/path.ts'
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
+import type { PathName } from '../../../protocol/core/link/path.ts'
+import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
+import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { type Handling, UNACKNOWLEDGED } from '../api/channel-owner.ts'

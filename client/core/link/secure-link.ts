@@ -1,14 +1,11 @@
 // Encrypts the link to one tab of a peer. Runs the key exchange machine, encrypts what the link sends, and decrypts what comes on any
 // of the paths.
 
-import type { HandshakeDrop } from '../../../protocol/core/crypto/handshake/drops.ts'
-import { typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
-import type { RecordDrop } from '../../../protocol/core/crypto/records/drops.ts'
-import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/crypto/records/key-update.ts'
-import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/crypto/records/layout.ts'
-import type { OpenedRecord } from '../../../protocol/core/crypto/records/receiver.ts'
-import type { RecordChannel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
-import { type RecordSink, RecordWriter } from '../../../protocol/core/crypto/records/record-writer.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathName } from '../../../protocol/core/link/path.ts'
+import type { HandshakeDrop } from '../../../protocol/core/session/handshake/drops.ts'
+import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
@@ -17,13 +14,19 @@ import {
   RECORD_BODY_BYTES_MAX,
   REKEY_BYTES,
   REKEY_MS,
-} from '../../../protocol/core/key-exchange/limits.ts'
-import { KeyExchangeMachine } from '../../../protocol/core/key-exchange/machine.ts'
-import type { KeyExchangeEffect, KeyExchangeInput } from '../../../protocol/core/key-exchange/types.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { PathName } from '../../../protocol/core/path.ts'
+} from '../../../protocol/core/session/key-exchange/limits.ts'
+import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
+import type {
+  KeyExchangeEffect,
+  KeyExchangeInput,
+} from '../../../protocol/core/session/key-exchange/types.ts'
+import type { RecordDrop } from '../../../protocol/core/session/records/drops.ts'
+import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/session/records/key-update.ts'
+import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/session/records/layout.ts'
+import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
+import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
+import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { WireError } from '../../../protocol/core/wire/bytes.ts'
 import { type Alarm, MachineRunner, REAL_TIME, type Time } from '../machine-runner.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
 import type { Path } from './path.ts'

@@ -1,10 +1,10 @@
 // A room that this client is in: connects its members by links, and passes its events on to the application's view. The application
 // does not see rooms that only features have joined.
 
-import { makeHello } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import type { BroadcastReport, EndReason } from '../../../protocol/core/room-client/types.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/types.ts'
+import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api/types.ts'
 import { loadFailed } from '../edge/load-failure.ts'

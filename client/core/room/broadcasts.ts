@@ -1,8 +1,8 @@
 // Encrypts and decrypts the frames that carry room-wide messages in a large room. Loaded with the first such frame.
 
-import { GroupSession, roomOfService } from '../../../protocol/core/crypto/broadcast/group-session.ts'
-import type { BroadcastEffect } from '../../../protocol/core/crypto/broadcast/types.ts'
-import type { DropReason } from '../../../protocol/core/drops.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
+import type { BroadcastEffect } from '../../../protocol/core/group-encryption/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'

@@ -5,6 +5,9 @@
 // Until then it answers no challenge, so two newcomers with a wrong password cannot admit each other.
 // A client that has entered never leaves because of another member.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   PASSWORD_NONCE_BYTES,
   PASSWORD_SIGNAL,
@@ -12,8 +15,6 @@ import {
   roomPasswordKey,
 } from '../../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
 import { LINK_OVERHEAD_BYTES } from '../../../protocol/core/link/limits.ts'
 import {
   CHALLENGE_RETRY_MAX_MS,
@@ -22,10 +23,9 @@ import {
   PROOF_INTERVAL_MS,
   PROOF_WAIT_MS,
   UNPROVEN_BYTES_MAX,
-} from '../../../protocol/core/room-client/limits.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import type { BroadcastReport } from '../../../protocol/core/room-client/types.ts'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/room/client/limits.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { BroadcastReport } from '../../../protocol/core/room/client/types.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../machine-runner.ts'
 import type { BroadcastOwner } from './broadcasts.ts'

@@ -1,20 +1,20 @@
 // The connection to one room: its socket, and the machine that joins, reconnects and knows the members.
 
-import type { Binding, MemberAddress } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import type { Hello } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import type { Role } from '../../../protocol/core/crypto/handshake/session.ts'
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import { RoomClientMachine } from '../../../protocol/core/room-client/machine.ts'
-import type { Departure, KnownMember, Roster } from '../../../protocol/core/room-client/roster.ts'
+import { RoomClientMachine } from '../../../protocol/core/room/client/machine.ts'
+import type { Departure, KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type {
   BroadcastReport,
   EndReason,
   RoomClientEffect,
   RoomClientInput,
-} from '../../../protocol/core/room-client/types.ts'
+} from '../../../protocol/core/room/client/types.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'

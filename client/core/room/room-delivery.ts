@@ -1,12 +1,11 @@
-// Runs the outbox and the inbox of one room (protocol/core/room-delivery/README.md), and connects them to the links, to broadcast
+// Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects them to the links, to broadcast
 // encryption and to the promises that senders wait for.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import type { Reach } from '../../../protocol/core/membership/machine.ts'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
-import type { BroadcastReport } from '../../../protocol/core/room-client/types.ts'
-import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room-delivery/inbox.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { BroadcastReport } from '../../../protocol/core/room/client/types.ts'
+import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import {
   encodeRepair,
   isRepairRequest,
@@ -14,7 +13,7 @@ import {
   type RepairRequest,
   type Status,
   type StreamStatus,
-} from '../../../protocol/core/room-delivery/messages.ts'
+} from '../../../protocol/core/room/delivery/messages.ts'
 import {
   type FirstNumbers,
   type LinkMessage,
@@ -24,7 +23,8 @@ import {
   RoomOutbox,
   type SendOutcome,
   UNCONFIRMED_MAX,
-} from '../../../protocol/core/room-delivery/outbox.ts'
+} from '../../../protocol/core/room/delivery/outbox.ts'
+import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { decodeMessage, type ReceivedMessage, UNACKNOWLEDGED } from '../api/channel-owner.ts'
 import type { Via } from '../api/types.ts'

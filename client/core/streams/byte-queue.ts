@@ -1,6 +1,6 @@
 // Received bytes that were not read. Small pieces share an array, so that a stream of single bytes does not need thousands of them.
 
-import { Queue } from '../../../protocol/core/queue.ts'
+import { Queue } from '../../../protocol/core/base/queue.ts'
 
 const SMALL_BYTES = 1_024
 const SHARED_BYTES = 4_096

@@ -1,9 +1,9 @@
 // The streams of one link: runs the streams machine, and holds the open streams.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import type { PeerId } from '../../../protocol/core/peer-id.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Failure, StreamsEffect, StreamsInput } from '../../../protocol/core/streams/types.ts'

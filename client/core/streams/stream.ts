@@ -3,14 +3,14 @@
 // A timer runs only while somebody waits for something that the peer owes, so an idle stream can stay open for ever. When the timer fires,
 // it asks the machine when the stream last made progress, and either waits on or fails the stream on both sides.
 
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lateError } from '../../../protocol/core/late-errors.ts'
-import type { PeerId } from '../../../protocol/core/peer-id.ts'
-import type { Share } from '../../../protocol/core/shares.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { Share } from '../../../protocol/core/link/shares.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/types.ts'
-import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
 import type { Limits } from '../api/types.ts'
 import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'
 import { checkOptions } from '../options.ts'

@@ -1,8 +1,8 @@
 // The streams of a client, by link. Loaded when the first one is opened, here or by a peer.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { lacks } from '../../../protocol/core/room-client/roster.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Channels } from '../api/channels.ts'
 import { contactOf } from '../api/room-peer.ts'

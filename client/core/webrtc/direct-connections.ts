@@ -1,7 +1,7 @@
 // The direct connections of one client: their ICE servers, and their limits. Loaded soon after the first message.
 
-import { FEATURE_LINKS_MAX } from '../../../protocol/core/negotiation/limits.ts'
-import type { NatType } from '../../../protocol/core/paths/nat.ts'
+import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { TurnStatus } from '../types.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'

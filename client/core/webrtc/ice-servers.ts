@@ -8,7 +8,7 @@ import {
   parseIceServers,
   parseTurnServers,
   type TurnServer,
-} from '../../../protocol/core/bootstrap.ts'
+} from '../../../protocol/core/edge/bootstrap.ts'
 import {
   TURN_ANSWER_MS,
   TURN_AWAITED_MS,
@@ -16,7 +16,7 @@ import {
   TURN_FAILED_RETRY_MS,
   TURN_RENEW_AT,
   TURN_RENEW_SPREAD,
-} from '../../../protocol/core/turn/limits.ts'
+} from '../../../protocol/core/edge/turn/limits.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 import { watchNetwork } from '../edge/network-change.ts'

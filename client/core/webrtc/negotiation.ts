@@ -1,15 +1,15 @@
 // Makes direct paths to one tab of a peer: runs the negotiation machine and the browser's connections.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
-import { NegotiationMachine } from '../../../protocol/core/negotiation/machine.ts'
+import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type {
   NegotiationConfig,
   NegotiationEffect,
   NegotiationInput,
-} from '../../../protocol/core/negotiation/types.ts'
-import { RELAY_CENTS } from '../../../protocol/core/paths/limits.ts'
-import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/paths/profile.ts'
+} from '../../../protocol/core/webrtc/negotiation/types.ts'
+import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/codec.ts'
 import type { SecureLink } from '../link/secure-link.ts'
 import { MachineRunner, nowMs } from '../machine-runner.ts'

@@ -1,10 +1,10 @@
 // Facts about the network of this client: the type of its NAT, its site and ticket from the edge, and the times of TURN servers.
 // All links of the client share it.
 
-import type { IceServer } from '../../../protocol/core/bootstrap.ts'
-import { ATTEMPT_REPORTS_MAX, PROBE_VALID_MS } from '../../../protocol/core/paths/limits.ts'
-import { type NatType, natOf } from '../../../protocol/core/paths/nat.ts'
-import { attemptKind, type Profile } from '../../../protocol/core/paths/profile.ts'
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import { ATTEMPT_REPORTS_MAX, PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { type NatType, natOf } from '../../../protocol/core/webrtc/paths/nat.ts'
+import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import { askEdge, type EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'

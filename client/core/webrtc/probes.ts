@@ -1,8 +1,8 @@
 // Measures STUN and TURN servers. Each probe is a connection without a peer, which only gathers candidates.
 
-import type { IceServer } from '../../../protocol/core/bootstrap.ts'
-import { PROBE_TIMEOUT_MS } from '../../../protocol/core/paths/limits.ts'
-import type { Candidate, Gathered } from '../../../protocol/core/paths/nat.ts'
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import type { Candidate, Gathered } from '../../../protocol/core/webrtc/paths/nat.ts'
 
 /** Returns the servers that answer STUN over UDP, including TURN servers. */
 export function stunUrls(servers: readonly IceServer[]): string[] {

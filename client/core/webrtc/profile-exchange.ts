@@ -1,15 +1,15 @@
 // Exchanges profiles with one peer, and draws the conclusions: whether to skip a direct attempt, and which TURN server to use.
-// See protocol/core/paths/README.md.
+// See protocol/core/webrtc/paths/README.md.
 
-import { EXPLORED_SHARE } from '../../../protocol/core/paths/limits.ts'
+import { EXPLORED_SHARE } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
   encodeProfile,
   type PerServer,
   type Profile,
   type SkipReason,
   skipReason,
-} from '../../../protocol/core/paths/profile.ts'
-import { fastestServer, serversToTime } from '../../../protocol/core/paths/turn-choice.ts'
+} from '../../../protocol/core/webrtc/paths/profile.ts'
+import { fastestServer, serversToTime } from '../../../protocol/core/webrtc/paths/turn-choice.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { OwnNetwork } from './own-network.ts'
 

@@ -1,16 +1,16 @@
 // A direct path: one RTCPeerConnection with three data channels. The negotiation machine decides what it does. Browser calls run one
 // after another, and their outcomes go back to the machine as inputs.
 
-import type { Binding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import type { Role } from '../../../protocol/core/crypto/handshake/session.ts'
-import { fingerprintOf } from '../../../protocol/core/key-exchange/dtls-fingerprint.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import { fingerprintOf } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import {
   CHANNEL_HIGH_BYTES,
   CHANNEL_LOW_BYTES,
   CONNECTIONS_MAX,
-} from '../../../protocol/core/negotiation/limits.ts'
-import type { NegotiationInput } from '../../../protocol/core/negotiation/types.ts'
+} from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { bothEnds } from '../link/path.ts'
 import { type Connector, DATA_CHANNELS, type DirectPath, type DirectPathListener } from './direct-path.ts'
 import { withCurrentRole } from './dtls-role.ts'

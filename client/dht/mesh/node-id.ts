@@ -1,7 +1,7 @@
 // This client's node id in the mesh. It needs a proof of work once a week. It is stored, so that page loads need not repeat the work.
 
+import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { Reader, WireError, Writer } from '../../../protocol/core/wire/bytes.ts'
 import { checkNode, eraOf, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/frame-types.ts'
 import { NODE_STAMP_BYTES, type NodeClaim } from '../../../protocol/dht/records/announcement.ts'

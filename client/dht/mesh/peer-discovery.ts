@@ -1,6 +1,6 @@
 // Finds other nodes of the mesh in hidden rooms, and holds links to some of them. `protocol/dht/mesh/discovery` decides which.
 
-import type { KnownMember } from '../../../protocol/core/room-client/roster.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { DISCOVERY_ENTER_MS, DISCOVERY_GREETING_MS } from '../../../protocol/dht/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'

@@ -1,6 +1,6 @@
 // Verifies records and providers from the mesh, and converts them for its machine.
 
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import type { Checked, PublicationKind } from '../../../protocol/dht/mesh/types.ts'

@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type MappingStatus, nodeStatus } from '../index.ts'
 import type { AlwaysOnPeer, PeerOptions } from './api.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'

@@ -2,7 +2,7 @@
 
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
-import { WaypostError } from '../../../protocol/core/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Waypost } from '../../core/api/types.ts'
 import type { FeatureHost } from '../../core/features/feature-host.ts'
 import { leaseClockMs } from '../../core/machine-runner.ts'

@@ -1,7 +1,7 @@
 // Starts an always-on peer: one Node client with a kept identity, its limits, and its duties.
 
-import { isReservedName, isRoomName } from '../../../protocol/core/names.ts'
-import { isPeerId } from '../../../protocol/core/peer-id.ts'
+import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
+import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
 import type { Waypost } from '../../core/api/types.ts'

@@ -11,7 +11,7 @@ import type {
   ListedPeers,
   Listing,
 } from '../../../protocol/admin/blacklist/types.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'

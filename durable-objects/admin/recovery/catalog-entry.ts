@@ -2,7 +2,7 @@
 // answer, the object tries again at its next write or start.
 
 import type { CatalogService, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
-import { type BookkeeperEnv, bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import { type BookkeeperEnv, bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import { retryOnce } from '../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
 import { hasData, OWN_PREFIX } from './reader.ts'

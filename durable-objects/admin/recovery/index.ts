@@ -2,7 +2,7 @@
 
 import { BACKED_UP } from '../../../protocol/admin/recovery/limits.ts'
 import { type PageWrite, type RecoveryQuestion, storeOf } from '../../../protocol/admin/recovery/pages.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/bookkeeper.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import { BackupCatalog } from './catalog.ts'

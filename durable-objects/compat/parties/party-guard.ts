@@ -2,8 +2,8 @@
 
 import { PARTY_LIMITS } from '../../../protocol/compat/parties/limits.ts'
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
-import type { SocketLimits } from '../../../protocol/core/compat/limits.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
 import { COMPAT_VERSION, CompatSockets } from '../../core/compat-sockets.ts'
 import type { SocketSettings, Tags } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'

@@ -21,7 +21,7 @@ import {
   peerjsShardOf,
   peerjsSignalFrom,
 } from '../../../protocol/compat/peerjs/signals.ts'
-import { SIGNALING_LIMITS } from '../../../protocol/core/compat/limits.ts'
+import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/shards.ts'
 import {

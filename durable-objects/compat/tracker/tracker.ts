@@ -13,7 +13,7 @@ import {
   type SwarmRequest,
 } from '../../../protocol/compat/tracker/requests.ts'
 import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
-import { shardOf } from '../../../protocol/core/names.ts'
+import { shardOf } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/shards.ts'
 import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'

@@ -1,7 +1,7 @@
 // Decides when a document of an open edge is deleted, so that the documents of strangers do not pile up.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
-import { KEPT_DAYS_MAX } from '../../../protocol/core/budget/limits.ts'
+import { KEPT_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 
 export interface ExpirySettings {
   readonly Y_WEBSOCKET_IDLE_DAYS?: string | number

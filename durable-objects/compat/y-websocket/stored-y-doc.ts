@@ -7,7 +7,7 @@ import {
   SNAPSHOT_WEIGHT_MAX,
   UPDATES_MAX,
 } from '../../../protocol/compat/y-websocket/limits.ts'
-import type { Amount } from '../../../protocol/core/budget/machine.ts'
+import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import { UpdateLog } from './update-log.ts'
 import { weightOf } from './weight.ts'
 

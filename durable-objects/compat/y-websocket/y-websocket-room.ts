@@ -15,10 +15,10 @@ import {
   WRITE_INTERVAL_MS,
   Y_WEBSOCKET_LIMITS,
 } from '../../../protocol/compat/y-websocket/limits.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/bookkeeper.ts'
-import { Budget, type Payer } from '../../../protocol/core/budget/budget.ts'
-import { type Amount, NOTHING, plus } from '../../../protocol/core/budget/machine.ts'
-import { quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
+import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
+import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'

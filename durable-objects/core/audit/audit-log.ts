@@ -8,7 +8,7 @@ import {
   type AuditDetails,
   type AuditEntry,
   type AuditService,
-} from '../../../protocol/core/audit.ts'
+} from '../../../protocol/core/edge/audit.ts'
 import { Tables } from '../tables.ts'
 import { migrations } from './migrations/index.ts'
 import { entries } from './schema.ts'

@@ -1,7 +1,7 @@
 // The table of the audit log. Its key is the time, so that no query needs an index.
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-import type { AuditDetails } from '../../../protocol/core/audit.ts'
+import type { AuditDetails } from '../../../protocol/core/edge/audit.ts'
 
 export const entries = sqliteTable('entries', {
   atMs: integer().primaryKey(),

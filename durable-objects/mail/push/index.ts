@@ -1,6 +1,6 @@
 // Web Push, as a part of a mailbox: wakes the owner's device when mail arrives while it is away. The push has no content.
 
-import { type Given, readSettings } from '../../../protocol/core/settings/setting-types.ts'
+import { type Given, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { MAILBOX_EVENT } from '../../../protocol/mail/mailbox/events.ts'
 import { type VapidSubtle, vapidKey } from '../../../protocol/mail/push/crypto/vapid.ts'
 import {

@@ -1,8 +1,8 @@
 // The copies of blacklists that a Worker or Durable Object keeps in memory. The caller fetches the lists. A copy says when that is
 // necessary, and whether a peer is banned.
 
-import { type BookkeeperEnv, bookkeeper } from '../../core/bookkeeper.ts'
-import { type PeerId, peerIdText } from '../../core/peer-id.ts'
+import { type BookkeeperEnv, bookkeeper } from '../../core/edge/bookkeeper.ts'
+import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { COPIES_MAX, FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './types.ts'
 

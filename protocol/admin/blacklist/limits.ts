@@ -1,6 +1,6 @@
 // Limits of the blacklist: when a peer is listed, for how long, what is stored, and how soon Workers and objects notice.
 
-import { KIB } from '../../core/units.ts'
+import { KIB } from '../../core/base/units.ts'
 
 export const OFFENCE_WEIGHTS = {
   flooding: 10,

@@ -5,8 +5,8 @@
 // 2. Each further listing lasts longer. Each day without one makes the next a step shorter.
 // 3. Only peers that have been listed are stored on disk. An offence alone writes nothing.
 
-import type { Machine } from '../../core/machine-interface.ts'
-import type { PeerId } from '../../core/peer-id.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
   LISTING_FORGIVEN_MS,
   LISTING_TERMS_MS,

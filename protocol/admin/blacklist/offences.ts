@@ -1,7 +1,7 @@
 // Defines the offences, and counts them for each peer. Only messages that a peer sent with its own pass or over its
 // own socket count. So no peer can be blamed for another.
 
-import { type PeerId, peerIdText } from '../../core/peer-id.ts'
+import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_REPORTED_AT, OFFENCE_WEIGHTS, OFFENDERS_GATHERED_MAX } from './limits.ts'
 
 export const OFFENCES = [

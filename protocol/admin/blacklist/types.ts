@@ -1,6 +1,6 @@
 // Types of the blacklist: listings, the terms an administrator sets, and the service that stores them.
 
-import type { PeerId } from '../../core/peer-id.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Offence, OffenceCounts, OffenceReport } from './offences.ts'
 
 /** An entry of the blacklist, as administrators see it. */

@@ -1,6 +1,6 @@
 // The setting ADDRESSES: ranges of IPv4 and IPv6 addresses that are allowed or denied.
 
-import { type Allowed, parseAllowed } from '../../core/settings/filter-lists.ts'
+import { type Allowed, parseAllowed } from '../../core/edge/settings/filter-lists.ts'
 
 interface Range {
   /** The bits that addresses of the range may differ in. */

@@ -1,6 +1,6 @@
 // Limits and settings of the protection: the cap on connections, and attack patterns.
 
-import { integer, oneOf, text } from '../../core/settings/setting-types.ts'
+import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
 import { parseAddressList } from './address-list.ts'
 
 /** Requests of one pattern in a window that can be an attack. */

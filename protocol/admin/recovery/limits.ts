@@ -1,6 +1,6 @@
 // Limits of backups, and what they contain.
 
-import { MIB } from '../../core/units.ts'
+import { MIB } from '../../core/base/units.ts'
 
 /**
  * The stores that backups read and restores write: classes by their binding, and Bookkeeper services by their name. A test fails if a

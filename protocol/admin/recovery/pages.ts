@@ -1,6 +1,6 @@
 // The format of backups. The storage of an object is a sequence of pages, whatever its class and its tables.
 
-import { parseBookkeeperName } from '../../core/bookkeeper.ts'
+import { parseBookkeeperName } from '../../core/edge/bookkeeper.ts'
 
 export interface StoredObject {
   /** The binding of its class in wrangler.toml. */

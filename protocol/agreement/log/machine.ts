@@ -1,7 +1,7 @@
 // The edge's part in an agreement. It orders proposals, offers one for each number, and joins votes into certificates.
 // It has no vote of its own, and members do not depend on it for safety.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
 import { Approvals, Tally } from '../tally.ts'

@@ -1,7 +1,7 @@
 // A peer in an agreement. It follows the decisions, and votes if it is a member. It talks to the edge while that makes progress, and
 // to the other members when it does not.
 
-import type { Machine, Random } from '../../core/machine-interface.ts'
+import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import type { Epoch, Ledger } from '../ledger.ts'
 import {
   CATCH_UP_DECISIONS,

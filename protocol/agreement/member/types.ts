@@ -1,6 +1,6 @@
 // The inputs and effects of a member, and the interface of its two ways to vote.
 
-import type { Random } from '../../core/machine-interface.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
 import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 

@@ -1,7 +1,7 @@
 // The default limits of a PartyKit room. Its class can replace single ones with `static socketLimits`.
 
-import { SIGNALING_LIMITS, type SocketLimits } from '../../core/compat/limits.ts'
-import { MIB } from '../../core/units.ts'
+import { MIB } from '../../core/base/units.ts'
+import { SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 
 export const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,

@@ -1,6 +1,6 @@
 // The limits of the PeerJS server. Its sockets have the `SIGNALING_LIMITS` of the core.
 
-import { MIB } from '../../core/units.ts'
+import { MIB } from '../../core/base/units.ts'
 
 export const PEERJS_SHARDS = 16
 /** A longer id is refused. */

@@ -1,8 +1,8 @@
 // The messages of the PeerJS protocol, and the shard of each id.
 
-import { type JsonFields, jsonFields } from '../../core/compat/json.ts'
-import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/compat/limits.ts'
-import { shardOf } from '../../core/names.ts'
+import { shardOf } from '../../core/base/names.ts'
+import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/edge/compat/limits.ts'
 import { PEERJS_ID_LENGTH_MAX, PEERJS_SHARDS } from './limits.ts'
 
 export const PEERJS_DEFAULT_KEY = 'peerjs'

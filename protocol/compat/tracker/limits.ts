@@ -1,7 +1,7 @@
 // The limits of the WebTorrent tracker.
 
-import { SIGNALING_LIMITS, type SocketLimits } from '../../core/compat/limits.ts'
-import { integer } from '../../core/settings/setting-types.ts'
+import { SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
+import { integer } from '../../core/edge/settings/setting-types.ts'
 
 /** Passive Trystero clients announce every two minutes, and no client sends pings. */
 export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 300_000 }

@@ -1,9 +1,9 @@
 // Reads the frames of WebTorrent tracker clients. The object that holds a socket keeps its memberships, and turns each frame into a
 // request for the object that holds the swarm.
 
-import { type JsonFields, jsonFields } from '../../core/compat/json.ts'
-import { ECHOED_ID_LENGTH_MAX } from '../../core/compat/limits.ts'
-import { type Random, randomU32 } from '../../core/machine-interface.ts'
+import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
+import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_OFFERS_MAX, TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from './limits.ts'
 
 export interface Membership {

@@ -1,7 +1,7 @@
 // The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
 
-import { jsonFields } from '../../core/compat/json.ts'
-import { ECHOED_ID_LENGTH_MAX } from '../../core/compat/limits.ts'
+import { jsonFields } from '../../core/edge/compat/json.ts'
+import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 
 export const Y_WEBRTC_PING = '{"type":"ping"}'
 export const Y_WEBRTC_PONG = '{"type":"pong"}'

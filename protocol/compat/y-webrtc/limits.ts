@@ -1,6 +1,6 @@
 // The limits of y-webrtc signaling. A socket above one of them is closed.
 
-import { SIGNALING_LIMITS, type SocketLimits } from '../../core/compat/limits.ts'
+import { SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
 

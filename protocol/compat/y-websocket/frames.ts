@@ -1,6 +1,6 @@
 // The frames of y-websocket. Numbers are varints, and a length precedes each byte string.
 
-import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
+import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import {
   AWARENESS_CLOCK_MAX,
   AWARENESS_SOCKET_CLIENTS_MAX,

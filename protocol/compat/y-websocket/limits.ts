@@ -1,8 +1,8 @@
 // The limits of a y-websocket room. docs/compat/y-websocket.md lists them for users.
 
-import type { SocketLimits } from '../../core/compat/limits.ts'
-import { integer } from '../../core/settings/setting-types.ts'
-import { KIB, MIB } from '../../core/units.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
+import type { SocketLimits } from '../../core/edge/compat/limits.ts'
+import { integer } from '../../core/edge/settings/setting-types.ts'
 
 /**
  * The estimated memory of a document, in bytes (durable-objects/compat/y-websocket/weight.ts). A heavier document is compacted, and a heavier

@@ -1,6 +1,6 @@
 // Forms groups from the peers that are ready. Any peer can be asked to, also if it does not average.
 
-import { randomU32 } from '../../core/machine-interface.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import {
   GATHER_MS_MAX,

@@ -5,7 +5,7 @@
 // 2. An exact mean includes the whole vector of every member of its group.
 // 3. Honest members that have the same base and receive all segments resolve with equal bytes.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import { Coordinator } from './coordinator.ts'
 import { Series } from './series.ts'
 import type { AveragingConfig, AveragingEffect, AveragingFrame, AveragingInput, Context } from './types.ts'

@@ -1,7 +1,7 @@
 // This peer's part in the rounds of one tag. A call of `average` waits for a group, exchanges values
 // with it, and adds the mean change to the base: the last average, which the group shares.
 
-import { randomU32 } from '../../core/machine-interface.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import {
   ATTEMPTS_MAX,

@@ -1,6 +1,6 @@
 // The inputs and effects of the averaging machine, and what its parts share.
 
-import type { Random } from '../../core/machine-interface.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 
 export type Compress = 'int8' | 'top' | false

@@ -5,8 +5,8 @@
 // 2. A peer never has more than two tasks for each of its workers, or the same task twice.
 // 3. A job ends with one `resolve` or `reject`.
 
-import type { Machine } from '../../core/machine-interface.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import {
   FAILED_MS,

@@ -5,7 +5,7 @@
 // 1. Each request gets exactly one grant.
 // 2. Only a message for others, or one above the queue's limit, is refused. A refusal costs no tokens.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import { LIVE_MS, WAITING_MESSAGES_MAX } from '../limits.ts'
 import { Bucket } from './bucket.ts'
 import { Line } from './line.ts'

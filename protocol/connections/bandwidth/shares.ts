@@ -1,8 +1,8 @@
 // Divides the upload between shares by weighted fair queueing. A share that has nothing to send
 // lends its part to the others. Within a share, priorities take turns 4 : 2 : 1 : 0.5.
 
-import { PriorityQueue } from '../../core/priority-queue.ts'
-import { SHARES, type Share } from '../../core/shares.ts'
+import { PriorityQueue } from '../../core/base/priority-queue.ts'
+import { SHARES, type Share } from '../../core/link/shares.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import type { Request } from './types.ts'

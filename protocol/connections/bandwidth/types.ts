@@ -1,7 +1,7 @@
 // Inputs and effects of the bandwidth machine.
 
-import type { Priority } from '../../core/priority-queue.ts'
-import type { Share } from '../../core/shares.ts'
+import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Share } from '../../core/link/shares.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
 export interface BandwidthConfig {

@@ -7,7 +7,7 @@
 // 3. A peer is not connected again before its backoff has passed.
 // 4. One silence fails a link once. A holder may answer `failed` with a new hold, and no loop follows.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import { Backoff } from '../backoff.ts'
 import { ANSWER_WAIT_MS } from '../limits.ts'
 import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput } from './types.ts'

@@ -1,6 +1,6 @@
 // The peers that could become neighbours: members of two groups, or introductions without the edge.
 
-import { distanceKm } from '../../core/origin.ts'
+import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
 import type { Group } from './group.ts'
 import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'

@@ -5,7 +5,7 @@
 // 2. Each `hold` is followed by exactly one `release`.
 // 3. A replacement joins before the neighbour that it replaces is pruned.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import { ANSWER_WAIT_MS, INTRODUCTIONS_MAX, REFUSALS_MAX } from '../limits.ts'
 import { Candidates } from './candidates.ts'
 import { Group } from './group.ts'

@@ -1,6 +1,6 @@
 // Inputs, effects and messages of the topology machine.
 
-import type { Random } from '../../core/machine-interface.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
 export type Shape = 'complete' | 'regular' | 'star' | 'random'

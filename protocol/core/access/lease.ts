@@ -1,7 +1,7 @@
 // A lease lets a socket of a closed edge stay open for a short time. The Worker grants it after it has checked the user's access.
 
-import { integer } from '../settings/setting-types.ts'
-import { RECONNECT_GRACE_MS } from '../timeouts.ts'
+import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
+import { integer } from '../edge/settings/setting-types.ts'
 import { DENIED } from '../wire/frame-registry.ts'
 import { type Access, isReadOnly, type Right, userJson } from './access.ts'
 

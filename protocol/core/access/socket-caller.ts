@@ -1,13 +1,13 @@
 // What the Worker tells a Durable Object about the client of a socket that it has admitted.
 
 export interface SocketCaller {
-  /** The fingerprint of the settings that admitted it (protocol/core/crypto/admission/fingerprint.ts). */
+  /** The fingerprint of the settings that admitted it (protocol/core/admission/fingerprint.ts). */
   readonly fingerprint?: string | undefined
   /** A keyed hash of its address. Absent if addresses are not limited. */
   readonly address?: string | undefined
   /** Its id on the blacklist, as base64url. For a client of another library this is a hash of its user, or else of its address. */
   readonly peer?: string | undefined
-  /** Who pays for what it stores (protocol/core/budget/budget.ts). */
+  /** Who pays for what it stores (protocol/core/edge/budget/budget.ts). */
   readonly payer?: number | undefined
   /** On a closed edge, when the access of another library's client ends. Waypost's own clients have leases instead. */
   readonly untilMs?: number | undefined

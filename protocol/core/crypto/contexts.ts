@@ -2,7 +2,7 @@
 // signing one thing for another. The number is the version of the protocol. Features have files of their own, such as
 // protocol/mail/crypto/labels.ts.
 
-import { utf8 } from '../wire/bytes.ts'
+import { utf8 } from '../base/bytes.ts'
 
 /** ML-DSA contexts. */
 export const CONTEXTS = {
@@ -11,7 +11,7 @@ export const CONTEXTS = {
   handshakeInitiator: utf8('waypost/1 handshake initiator'), // …can be reflected to its sender as the other half
 } as const
 
-// Labels of HKDF and of hashes; a link's own are in protocol/core/crypto/handshake/labels.ts. Each is a constant of its own, so that a
+// Labels of HKDF and of hashes; a link's own are in protocol/core/session/handshake/labels.ts. Each is a constant of its own, so that a
 // bundler leaves out those that a page does not use.
 
 /** Extracted first, because the secret is any text from a setting. */

@@ -1,7 +1,7 @@
 // Proofs that a tab knows the password of a room. An eavesdropper can test guesses against a proof,
 // so the key is slow to derive.
 
-import { utf8 } from '../wire/bytes.ts'
+import { utf8 } from '../base/bytes.ts'
 import { ROOM_PASSWORD_LABEL } from './contexts.ts'
 import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'

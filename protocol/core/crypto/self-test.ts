@@ -1,6 +1,6 @@
 // Known answers of the algorithms that the edge needs. They detect a missing algorithm, or one of another draft.
 
-import { utf8 } from '../wire/bytes.ts'
+import { utf8 } from '../base/bytes.ts'
 import type { Hash, Signatures } from './suite.ts'
 
 const SEED = Uint8Array.from({ length: 32 }, (_, i) => i)

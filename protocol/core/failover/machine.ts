@@ -7,7 +7,7 @@
 // 3. The client returns to a failed edge after several answers over some time, and at once if no other edge answers.
 // 4. A learnt edge that is not in use is tested only while all named edges have failed. A test reveals the client's IP address.
 
-import type { DateOf, Machine, Random } from '../machine-interface.ts'
+import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
 import {
   EDGE_DOUBT_MS,
   EDGE_FAILURES_MAX,

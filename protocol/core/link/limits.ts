@@ -1,6 +1,6 @@
 // Limits of a link: its messages and windows, its timeouts, and when it changes its path.
 
-import { KIB, MIB } from '../units.ts'
+import { KIB, MIB } from '../base/units.ts'
 
 /** Message bytes in one link frame. With all headers it fills one WebSocket message, because each message has a fixed cost. */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128

@@ -8,10 +8,9 @@
 // 4. Memory is limited by the window, the largest message, and the host's queue limit.
 // 5. Each wake at `wakeAtMs` changes the state. An idle machine needs no wake.
 
-import type { DropReason } from '../drops.ts'
-import type { Machine } from '../machine-interface.ts'
-import type { PathName } from '../path.ts'
-import type { Priority } from '../priority-queue.ts'
+import type { DropReason } from '../base/drops.ts'
+import type { Machine } from '../base/machine-interface.ts'
+import type { Priority } from '../base/priority-queue.ts'
 import { encodeInPieces, tryDecode } from '../wire/codec.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
 import type { Lane, LinkAckFrame, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
@@ -23,6 +22,7 @@ import {
   RESEND_MIN_MS,
   STREAMS_ACK_SPACING_MS,
 } from './limits.ts'
+import type { PathName } from './path.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'

@@ -3,7 +3,7 @@
 // On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not pass a message until the host has said
 // whether the application will get it, and it lists the messages that were rejected.
 
-import type { DropReason } from '../drops.ts'
+import type { DropReason } from '../base/drops.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { LinkDataFrame, RejectedMessage } from '../wire/frames.ts'
 import {

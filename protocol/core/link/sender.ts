@@ -1,9 +1,8 @@
 // Sends one lane: splits messages into fragments, and keeps those until they are acknowledged.
 
-import type { DropReason } from '../drops.ts'
-import type { PathName } from '../path.ts'
-import { type Priority, PriorityQueue } from '../priority-queue.ts'
-import { Queue } from '../queue.ts'
+import type { DropReason } from '../base/drops.ts'
+import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
+import { Queue } from '../base/queue.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
 import {
   FRAGMENT_BYTES_MAX,
@@ -12,6 +11,7 @@ import {
   RESEND_MAX_MS,
   RESEND_MIN_MS,
 } from './limits.ts'
+import type { PathName } from './path.ts'
 
 export interface Message {
   /** Identifies the message. The host gets it back when the message is settled. */

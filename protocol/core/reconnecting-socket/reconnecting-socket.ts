@@ -4,9 +4,9 @@
 // Only the newest socket counts. Events of older ones are ignored. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the
 // machine cannot spin.
 
-import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../crypto/admission/limits.ts'
-import type { Random } from '../machine-interface.ts'
-import { RECONNECT_GRACE_MS } from '../timeouts.ts'
+import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../admission/limits.ts'
+import type { Random } from '../base/machine-interface.ts'
+import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,

@@ -4,7 +4,7 @@
 // that the pass belongs to the peer in the frame. Then it sends the frame and the pass's grant to the room, in headers that only the Worker
 // sets. So the room trusts the Worker, never the client.
 
-import { fromBase64url } from '../wire/base64url-decoder.ts'
+import { fromBase64url } from '../base/base64url-decoder.ts'
 import { tryDecode } from '../wire/codec.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
 import type { JoinFrame } from '../wire/frames.ts'
@@ -16,7 +16,7 @@ export const GRANT_HEADER = 'x-waypost-grant'
 /** The pass that the Worker has just made for the peer. The room sends it with the welcome. */
 export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
-/** The peer's region (protocol/core/regions.ts). Empty if the platform does not know it. */
+/** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
 
 export function offeredJoin(offered: string | null | undefined): JoinFrame | undefined {

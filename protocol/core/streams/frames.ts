@@ -1,7 +1,7 @@
 // The frames of streams. Many share one message of the lane, so each has a length, unlike the
 // frames of a socket. This code loads only with streams.
 
-import { Reader, utf8, WireError, type Writer } from '../wire/bytes.ts'
+import { Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
 import { nameOf } from '../wire/frame-registry.ts'
 
 /**

@@ -1,7 +1,7 @@
 // Limits of the streams of a link: their number, and their unread bytes.
 
+import { KIB, MIB } from '../base/units.ts'
 import { FRAGMENT_BYTES_MAX, LINK_WINDOW_BYTES } from '../link/limits.ts'
-import { KIB, MIB } from '../units.ts'
 
 /**
  * Streams that a peer can have open on a link. Each may hold its first window, so a hostile peer

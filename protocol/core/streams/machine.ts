@@ -10,9 +10,9 @@
 // 6. A half is `acknowledged` only if the peer has accepted the stream, has all bytes, and had not stopped reading. The link's own
 // acknowledgement proves none of that.
 
-import type { DropReason } from '../drops.ts'
-import type { Machine } from '../machine-interface.ts'
-import { WireError } from '../wire/bytes.ts'
+import { WireError } from '../base/bytes.ts'
+import type { DropReason } from '../base/drops.ts'
+import type { Machine } from '../base/machine-interface.ts'
 import type { StreamRefusal } from './frames.ts'
 import { decodeStreams, type StreamFrame, type StreamsMessage } from './frames.ts'
 import {

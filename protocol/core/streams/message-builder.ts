@@ -1,8 +1,8 @@
 // Builds the messages of the lane: control frames first, then data of the streams in turn. A turn is one message's worth of bytes, so
 // streams share by bytes. Streams without anything to send cost nothing.
 
-import { Queue } from '../queue.ts'
-import { Writer } from '../wire/bytes.ts'
+import { Writer } from '../base/bytes.ts'
+import { Queue } from '../base/queue.ts'
 import type { StreamRefusal } from './frames.ts'
 import {
   DATA_HEADER_BYTES,

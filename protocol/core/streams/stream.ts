@@ -1,7 +1,7 @@
 // The state of one stream on one side: data to send, the windows, and control frames to send.
 
-import { Queue } from '../queue.ts'
-import type { Writer } from '../wire/bytes.ts'
+import type { Writer } from '../base/bytes.ts'
+import { Queue } from '../base/queue.ts'
 import {
   STREAM_PENDING_BYTES_MAX,
   STREAM_WINDOW_BYTES_MAX,

@@ -1,6 +1,6 @@
 // Inputs and effects of the machine for streams.
 
-import type { DropReason } from '../drops.ts'
+import type { DropReason } from '../base/drops.ts'
 import type { StreamRefusal } from './frames.ts'
 
 export type StreamsInput =

@@ -1,6 +1,6 @@
 // A message of a socket contains one frame, or a batch of them. Batches save money, because the platform charges by the message.
 
-import { Reader, WireError, Writer } from './bytes.ts'
+import { Reader, WireError, Writer } from '../base/bytes.ts'
 import { FRAME } from './frame-registry.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from './limits.ts'
 

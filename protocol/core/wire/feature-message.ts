@@ -1,7 +1,7 @@
 // A message from a feature to the same feature of another peer. It carries the feature's name, so no list of features is needed.
 
+import { utf8 } from '../base/bytes.ts'
 import { concat } from '../crypto/suite.ts'
-import { utf8 } from './bytes.ts'
 import { SERVICE_FEATURE } from './frame-registry.ts'
 
 const NAME_AT = 2

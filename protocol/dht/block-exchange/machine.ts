@@ -7,7 +7,7 @@
 // 2. At most one window of requests is pending at a peer. A block is requested from at most two peers at a time.
 // 3. A peer that lied is never asked again.
 
-import type { Machine } from '../../core/machine-interface.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import {
   EXCHANGE_PEERS_MAX,
   EXCHANGE_RETRY_MS,

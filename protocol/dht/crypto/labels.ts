@@ -1,6 +1,6 @@
 // Contexts of the DHT's signatures, and labels of its hashes. Labels have no version, so that a key finds records of all versions.
 
-import { utf8 } from '../../core/wire/bytes.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 
 /** For records. Applications choose the value of a record, so it must not pass for a signed handshake. */
 export const SIGN_RECORD = utf8('waypost/1 record')

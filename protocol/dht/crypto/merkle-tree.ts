@@ -4,8 +4,8 @@
 //
 // SHA-256 runs in JavaScript. For two thousand short hashes, the promises of WebCrypto cost more than the hashes (see README.md).
 
-import { sha256Block } from '../../core/crypto/admission/proof-of-work-solver.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { sha256Block } from '../../core/admission/proof-of-work-solver.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 
 const HASH_BYTES = 32
 const WORDS = HASH_BYTES / 4

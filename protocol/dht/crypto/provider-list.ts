@@ -1,9 +1,9 @@
 // Signs and verifies lists of provided keys. One signature covers the tree of all keys. The edge gets and verifies
 // the whole list. A reader gets and verifies one key with its path.
 
-import { type Identity, peerIdOf } from '../../core/crypto/identity.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
   compareBytes,

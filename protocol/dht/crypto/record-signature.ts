@@ -2,9 +2,9 @@
 // signature. A node of the mesh also checks quota and sequence, before the signature. So it calls `checkRecord` and
 // `proveRecord` separately.
 
-import { type Identity, peerIdOf } from '../../core/crypto/identity.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { readRecord, recordBytesMax } from '../records/record.ts'
 import { coveredRecord, encodeSigned, type ReadSigned, type SignedTerms } from '../records/signed-record.ts'

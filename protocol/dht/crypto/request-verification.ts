@@ -1,6 +1,6 @@
 // Turns requests to the edge into requests to shards. Records are verified here, so shards spend no time on signatures.
 
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { DHT_CLOSEST_MAX, DHT_PROVIDERS_ANSWERED_MAX } from '../limits.ts'
 import type { DhtQuestion, DhtRefusal, ShardRequest } from '../types.ts'
 import { verifyProvided } from './provider-list.ts'

@@ -1,6 +1,6 @@
 // Limits of the mesh: how far and how long requests travel, what a node stores, and what it accepts from its neighbours.
 
-import { KIB, MIB } from '../../core/units.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
 
 /** Neighbours in one bucket: Kademlia's k. Above it: the quietest neighbour is pinged, and replaced if it does not answer. */
 export const MESH_BUCKET_MAX = 20

@@ -1,6 +1,6 @@
 // Updates the routing table when links open, close or fall silent. Reports which further links the mesh needs.
 
-import { type Random, randomU32 } from '../../core/machine-interface.ts'
+import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import type { NodeId } from './distance.ts'
 import { MESH_NEAREST_WANTED, MESH_REFRESH_MS } from './limits.ts'
 import { encodeMesh } from './messages.ts'

@@ -1,7 +1,7 @@
 // Runs the lookups that this node started: begins them, adds paths and reports the results. Also republishes the node's own records.
 
-import { randomU32 } from '../../core/machine-interface.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
 import { NODE_BYTES } from './distance.ts'
 import {

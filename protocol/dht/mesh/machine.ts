@@ -6,7 +6,7 @@
 // 3. Only verified records are stored, or reported as found.
 // 4. The memory that neighbours can use is bounded: by their number, the requests of each, the verifications, and the record store.
 
-import type { DateOf } from '../../core/machine-interface.ts'
+import type { DateOf } from '../../core/base/machine-interface.ts'
 import { NODE_BYTES } from './distance.ts'
 import { Lookups } from './lookups.ts'
 import { isAsk, tryDecodeMesh } from './messages.ts'

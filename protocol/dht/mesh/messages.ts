@@ -1,6 +1,6 @@
 // Encodes and decodes the messages of the mesh. Messages with extra bytes at the end are malformed. README.md shows each message.
 
-import { Reader, WireError, Writer } from '../../core/wire/bytes.ts'
+import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
 import { nameOf } from '../../core/wire/frame-registry.ts'
 import type { Key } from '../types.ts'
 import { NODE_BYTES, type NodeId } from './distance.ts'

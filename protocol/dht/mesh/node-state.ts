@@ -1,6 +1,6 @@
 // The state that all parts of a node share: its id, links, stored records, and the effects of the current input.
 
-import type { Random } from '../../core/machine-interface.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
 import type { NodeId } from './distance.ts'
 import { MeshLinks } from './links.ts'

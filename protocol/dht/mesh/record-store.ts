@@ -1,8 +1,8 @@
 // Records and providers that a node stores for others, by key. All are verified. When the store is full, it deletes the keys farthest from
 // the node.
 
-import type { Random } from '../../core/machine-interface.ts'
-import { toBase64url } from '../../core/wire/base64url.ts'
+import { toBase64url } from '../../core/base/base64url.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { compareVersions } from '../records/precedence.ts'
 import { compareDistance } from '../shard-name.ts'

@@ -1,6 +1,6 @@
 // Forwards requests to neighbours nearer to the key, and sends the answers back. Does so for other nodes, and for our own lookups.
 
-import { randomU32 } from '../../core/machine-interface.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../shard-name.ts'
 import type { MeshRefusal } from './frame-types.ts'
 import {

@@ -2,7 +2,7 @@
 // nodes, because a node can send only to its neighbours. A full bucket keeps its neighbours, as in Kademlia: nodes that were online for
 // long usually stay online.
 
-import { FULL, type Rate, take } from '../../core/rate-limit/token-bucket.ts'
+import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { compareDistance, sharedBits } from '../shard-name.ts'
 import { byDistance, type NodeId } from './distance.ts'
 import {

@@ -1,7 +1,7 @@
 // Inputs and effects of the mesh machine.
 
-import type { DropReason } from '../../core/drops.ts'
-import type { DateOf, Machine, Random } from '../../core/machine-interface.ts'
+import type { DropReason } from '../../core/base/drops.ts'
+import type { DateOf, Machine, Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
 import type { NodeId } from './distance.ts'
 

@@ -3,7 +3,7 @@
 //
 //   1 tag (3) ‖ 1 length ‖ the name's multihash ‖ record
 
-import { Writer } from '../../core/wire/bytes.ts'
+import { Writer } from '../../core/base/bytes.ts'
 import { DHT_IPNS_BYTES_MAX, DHT_IPNS_NAME_BYTES_MAX } from '../limits.ts'
 import { check, demand, parsed } from './layout.ts'
 

@@ -2,7 +2,7 @@
 //
 //   1 tag (1) ‖ 1 hash code ‖ 4 TTL in seconds ‖ bytes
 
-import { Writer } from '../../core/wire/bytes.ts'
+import { Writer } from '../../core/base/bytes.ts'
 import { DHT_VALUE_BYTES_MAX } from '../limits.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 import { check, demand, isTtl, parsed } from './layout.ts'

@@ -1,8 +1,8 @@
 // Settings of the DHT's shards, with their defaults.
 
-import type { Rate } from '../../core/rate-limit/token-bucket.ts'
-import { type Given, integer, readSettings } from '../../core/settings/setting-types.ts'
-import { KIB } from '../../core/units.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { KIB } from '../../core/base/units.ts'
+import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
 import * as limits from './limits.ts'
 
 export interface ShardConfig {

@@ -1,6 +1,6 @@
 // Limits of the DHT's shards: when they split, how many requests they answer, and how much one peer may store in them.
 
-import { MIB } from '../../core/units.ts'
+import { MIB } from '../../core/base/units.ts'
 
 /** Length of the prefixes of root shards. Sixteen of them spread the load of a small network. They cost nothing until they are written. */
 export const SHARD_ROOT_BITS = 4

@@ -1,6 +1,6 @@
 // Limits the requests to a shard, and measures their recent rate.
 
-import { FULL, type Rate, take } from '../../core/rate-limit/token-bucket.ts'
+import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import type { ShardRequest } from '../types.ts'
 import { SHARD_RATE_MS } from './limits.ts'
 

@@ -8,7 +8,7 @@
 //    with `moved`. So rows that a child has read from it stay valid.
 // 5. The state in memory follows the store. A write that failed has changed neither.
 
-import type { Machine, Random } from '../../core/machine-interface.ts'
+import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { isRoot, parentOf } from '../shard-name.ts'

@@ -1,7 +1,7 @@
 // The metrics of a shard: only numbers, never a key or its owner. A shard reports whenever its records change. Reads alone cause a report
 // only while the shard stays awake, so the counts of a shard that is read once and hibernates again are lost.
 
-import { addMetric, type Metrics, type SourceState } from '../../core/metrics.ts'
+import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'
 
 /** Reads alone are first reported when the shard has been awake for this long. */

@@ -1,6 +1,6 @@
 // Decides one request to a leaf and writes its rows. The view already has the answers of the parent.
 
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'

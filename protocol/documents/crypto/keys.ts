@@ -1,10 +1,10 @@
 // The keys of a member and of an epoch, and the encryption of edits, checkpoints and live frames.
 
-import { identityFromSeed } from '../../core/crypto/identity.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { type AeadKey, concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import { utf8 } from '../../core/wire/bytes.ts'
+import { identityFromSeed } from '../../core/identity/keys.ts'
 import { type MemberRecord, NO_BYTES } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
 

@@ -1,10 +1,10 @@
 // Hashes, signs and verifies the entries of one document.
 
-import { isKeyOf } from '../../core/crypto/identity.ts'
+import { toBase64url } from '../../core/base/base64url.ts'
+import { equalBytes, utf8 } from '../../core/base/bytes.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import { concat, type Hash, type SigningKey } from '../../core/crypto/suite.ts'
-import { toBase64url } from '../../core/wire/base64url.ts'
-import { equalBytes, utf8 } from '../../core/wire/bytes.ts'
+import { isKeyOf } from '../../core/identity/keys.ts'
 import {
   type EntryFields,
   encodeMemberRecord,

@@ -1,9 +1,9 @@
 // Decrypts envelopes. An HMAC for each expected turn finds the session. If none matches, the envelope may be a first
 // message, so our prekeys are tried. Commit the new state before you acknowledge the envelope to the mailbox.
 
+import { equalBytes } from '../../core/base/bytes.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
 import {

@@ -1,8 +1,8 @@
 // Public-key encryption of single messages: HPKE (RFC 9180) with one cipher suite. Has base mode, and PSK mode for two
 // sides that share a secret already.
 
+import { utf8 } from '../../core/base/bytes.ts'
 import { concat, type Encapsulated, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { utf8 } from '../../core/wire/bytes.ts'
 
 const SUITE_ID = concat([utf8('HPKE'), Uint8Array.of(0x64, 0x7a, 0x00, 0x01, 0x00, 0x03)])
 const VERSION = utf8('HPKE-v1')

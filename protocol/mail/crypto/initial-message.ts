@@ -1,9 +1,9 @@
 // Begins a session. The sender's introduction proves its identity, and is encrypted to prekeys of the recipient. The signature covers the
 // recipient and its keys, so it is not valid for other recipients. It does not cover the content of the message.
 
-import { type Identity, peerIdOf } from '../../core/crypto/identity.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { type AeadKey, concat, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
 import { schedule } from './hpke.ts'

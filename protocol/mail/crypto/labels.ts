@@ -1,6 +1,6 @@
 // Labels that separate the uses of mail's hashes, keys and signatures. Each label has one use, and bytes of a fixed length follow it.
 
-import { utf8 } from '../../core/wire/bytes.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 
 /** Contexts of ML-DSA signatures. Only the owner may offer its prekeys, because strangers encrypt to them. */
 export const SIGN_PREKEYS = utf8('waypost/1 prekeys')

@@ -1,8 +1,8 @@
 // Encodes and decodes the numbers in mail's binary layouts. Times are in hours, except `life`. It is in milliseconds,
 // because it decides which state is newer.
 
+import { Reader, WireError } from '../../core/base/bytes.ts'
 import { concat, type Hash } from '../../core/crypto/suite.ts'
-import { Reader, WireError } from '../../core/wire/bytes.ts'
 
 export const HOUR_MS = 3_600_000
 export const ID_BYTES = 8

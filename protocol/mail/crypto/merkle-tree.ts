@@ -1,8 +1,8 @@
 // A Merkle tree, so that one signature covers many prekeys. It always has 64 leaves, so all paths have the same length. Leaves and nodes
 // are hashed with different prefixes, so a node cannot pass as a leaf. A missing leaf is zeros, which is the hash of no known input.
 
+import { equalBytes } from '../../core/base/bytes.ts'
 import { concat, type Hash, SIZES } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
 import { MAIL_ONE_TIME_MAX } from '../limits.ts'
 
 const TREE_DEPTH = Math.log2(MAIL_ONE_TIME_MAX)

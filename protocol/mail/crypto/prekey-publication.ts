@@ -1,9 +1,9 @@
 // The binary format of prekey publications. The edge splits a publication, and verifies it before storing it. This
 // needs only a hash and ML-DSA verification, so ciphers and key encapsulation stay out of the Worker's bundle.
 
-import { isKeyOf } from '../../core/crypto/identity.ts'
+import { equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { concat, type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
-import { equalBytes, utf8 } from '../../core/wire/bytes.ts'
+import { isKeyOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 import type { PrekeyDrop } from './drops.ts'
 import { SIGN_PREKEYS } from './labels.ts'

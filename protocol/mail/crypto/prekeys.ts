@@ -1,9 +1,9 @@
 // An owner's prekeys. Only their seeds are stored, until a prekey is used or no message for it can arrive any more.
 // Sessions that began without a one-time prekey are remembered, so that a first message cannot be replayed.
 
-import type { Identity } from '../../core/crypto/identity.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { concat, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import type { Identity } from '../../core/identity/keys.ts'
 import {
   MAIL_LATE_MS,
   MAIL_ONE_TIME_KEPT_MAX,

@@ -6,14 +6,14 @@
 //
 // A repeated proof has the same envelope, which the mailbox knows by its id. So the mailbox need not remember used proofs.
 
-import { checkChallenge } from '../../core/crypto/admission/challenge.ts'
-import { type KeyRing, mac } from '../../core/crypto/admission/keys.ts'
-import { SCOPE } from '../../core/crypto/admission/layout.ts'
-import { isStamped, stampPlace } from '../../core/crypto/admission/proof-of-work.ts'
-import type { AdmissionRefusal } from '../../core/crypto/admission/refusals.ts'
+import { checkChallenge } from '../../core/admission/challenge.ts'
+import { type KeyRing, mac } from '../../core/admission/keys.ts'
+import { SCOPE } from '../../core/admission/layout.ts'
+import { isStamped, stampPlace } from '../../core/admission/proof-of-work.ts'
+import type { AdmissionRefusal } from '../../core/admission/refusals.ts'
+import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
-import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
 import type { MailRefusal } from '../frame-types.ts'
 import { ENVELOPE_ID_BYTES, type Proof } from '../frames.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
@@ -66,7 +66,7 @@ export async function checkAccess(
 
 /**
  * Returns the resource of a challenge for strangers. The proof of work also covers the envelope's hash. `audience` is the hash of the
- * origin and the network, from protocol/core/crypto/admission/audience.ts.
+ * origin and the network, from protocol/core/admission/audience.ts.
  */
 export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(STAMP, audience, mailbox)

@@ -1,8 +1,8 @@
 // Converts prekeys and sessions to bytes for the host's storage. The bytes contain secrets. Unpacking returns undefined
 // if they are damaged or have another version.
 
+import { type Reader, Writer } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
-import { type Reader, Writer } from '../../core/wire/bytes.ts'
 import { INTRODUCTION_BYTES } from './envelope.ts'
 import { ID_BYTES, MAILBOX_BYTES, PEER_BYTES, parsed, readU48, SESSION_ID_BYTES, u48 } from './layout.ts'
 import type { Prekeys } from './prekeys.ts'

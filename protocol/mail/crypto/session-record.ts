@@ -1,7 +1,7 @@
 // The state of one peer, and the encryption of messages to it. Commit the new state before you send the envelope.
 
+import { equalBytes } from '../../core/base/bytes.ts'
 import { concat, type Suite } from '../../core/crypto/suite.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
 import {
   type EnvelopeSize,

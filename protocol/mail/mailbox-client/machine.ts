@@ -10,11 +10,11 @@
 //
 // protocol/core/reconnecting-socket/ keeps the socket open.
 
-import type { DropReason } from '../../core/drops.ts'
-import type { Machine } from '../../core/machine-interface.ts'
+import { WireError } from '../../core/base/bytes.ts'
+import type { DropReason } from '../../core/base/drops.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
 import { ReconnectingSocket, type SocketState } from '../../core/reconnecting-socket/reconnecting-socket.ts'
 import { framesOf } from '../../core/wire/batch.ts'
-import { WireError } from '../../core/wire/bytes.ts'
 import { encode, tryDecode } from '../../core/wire/codec.ts'
 import { WIRE_VERSION } from '../../core/wire/frame-registry.ts'
 import type { Frame } from '../../core/wire/frames.ts'

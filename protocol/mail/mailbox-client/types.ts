@@ -1,8 +1,8 @@
 // Inputs and effects of the mailbox client. See README.md beside this file.
 
-import type { DropReason } from '../../core/drops.ts'
-import type { Random } from '../../core/machine-interface.ts'
-import type { Priority } from '../../core/priority-queue.ts'
+import type { DropReason } from '../../core/base/drops.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
+import type { Priority } from '../../core/base/priority-queue.ts'
 import type {
   SocketEffect,
   SocketEnd,

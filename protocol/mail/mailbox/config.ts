@@ -1,8 +1,8 @@
 // Settings of mailboxes, and their defaults.
 
-import type { Rate } from '../../core/rate-limit/token-bucket.ts'
-import { type Given, integer, readSettings } from '../../core/settings/setting-types.ts'
-import { KIB, MIB } from '../../core/units.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
+import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
 import * as limits from './limits.ts'
 import type { SenderKind } from './types.ts'
 

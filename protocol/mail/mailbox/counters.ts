@@ -2,8 +2,8 @@
 // deletes envelopes (types.ts). `accepted` is computed from the deleted and the stored envelopes. If the object stops, it loses the
 // deliveries, repeated puts and refusals since the last deletion.
 
-import { addMetric, type Metrics } from '../../core/metrics.ts'
-import { PRIORITIES, type Priority } from '../../core/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../frame-types.ts'
 
 export type ByPriority = Readonly<Record<Priority, number>>

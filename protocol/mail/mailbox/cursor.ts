@@ -6,8 +6,8 @@
 // `owed` is part of the position to prevent starvation. Without it, a client that reads one
 // envelope at a time would always get the critical ones first.
 
-import { COST, PRIORITIES, type Priority } from '../../core/priority-queue.ts'
-import { Reader, Writer } from '../../core/wire/bytes.ts'
+import { Reader, Writer } from '../../core/base/bytes.ts'
+import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { CURSOR_BYTES } from '../frames.ts'
 
 const INCARNATION_BYTES = 6

@@ -1,7 +1,7 @@
 // The index of a mailbox in memory: the metadata of its envelopes by id, and by priority in order
 // of `seq`. The envelopes are in the store. The metadata of 10,000 envelopes takes 2 MB.
 
-import type { Priority } from '../../core/priority-queue.ts'
+import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import { Usage } from './quota.ts'
 import type { EnvelopeHead } from './types.ts'

@@ -1,6 +1,6 @@
 // Limits of a mailbox and of its owner's socket. Each comment says why, and what happens above the limit.
 
-import { KIB, MIB } from '../../core/units.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_TTL_MS } from '../limits.ts'
 
 /** Bytes of a put, or of a message on a mailbox socket: the largest envelope and its other fields. Above: `too-large`. */

@@ -16,8 +16,8 @@
 // grow, and a cursor is not valid after it. A socket can outlive the object's memory, and then restores its reading position. That position
 // counts only up to the last number that was stored at the restart, because new envelopes get higher ones.
 
-import type { Machine } from '../../core/machine-interface.ts'
-import { PRIORITIES, type Priority } from '../../core/priority-queue.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import type { MailboxConfig } from './config.ts'
 import { type ByPriority, MailCounters } from './counters.ts'
 import { decodeCursor, encodeCursor, Reading, SEQ_LIMIT } from './cursor.ts'

@@ -1,9 +1,9 @@
 // The name of a mailbox's Durable Object. It is made of the network and the owner's id, and the object reads both from it.
 // The mailboxes of further devices end with their slot (device-list.ts).
 
-import { isNetworkName } from '../../core/names.ts'
-import { isPeerId, type PeerId, peerIdText } from '../../core/peer-id.ts'
-import { parsePeerId } from '../../core/peer-id-parser.ts'
+import { isNetworkName } from '../../core/base/names.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
 
 export interface MailboxPlace {
   readonly network: string

@@ -1,8 +1,8 @@
 // The owner's socket, as the mailbox sees it: the reading position, and the envelopes in flight. Those were pushed and are still stored.
 // Only 36 bytes must be saved while the object sleeps. The rest is computed from the stored envelopes.
 
-import { PRIORITIES } from '../../core/priority-queue.ts'
-import { Reader, Writer } from '../../core/wire/bytes.ts'
+import { Reader, Writer } from '../../core/base/bytes.ts'
+import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { READING_BYTES, Reading } from './cursor.ts'
 import {
   MAILBOX_WINDOW_BYTES,

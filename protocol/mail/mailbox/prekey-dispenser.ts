@@ -1,7 +1,7 @@
 // Gives out the prekeys of an owner, each one-time prekey once. A rate limit for strangers gives the owner time to publish new ones. The
 // signature of a publication is checked before (prekey-publication.ts).
 
-import { FULL, type Rate, take } from '../../core/rate-limit/token-bucket.ts'
+import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import {
   MAILBOX_DRAWS_BURST,
   MAILBOX_DRAWS_PER_SECOND,

@@ -1,7 +1,7 @@
 // Accepts or refuses puts. Puts that arrived together share the space and the rate limits. Accepted
 // puts are charged only after the store has succeeded.
 
-import { FULL, take } from '../../core/rate-limit/token-bucket.ts'
+import { FULL, take } from '../../core/base/token-bucket.ts'
 import type { MailRefusal } from '../frame-types.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import {

@@ -1,7 +1,7 @@
 // Counts the used space of a mailbox, and checks if another envelope has room. Stored envelopes are
 // never evicted, because their senders got a confirmation.
 
-import { PRIORITIES, type Priority } from '../../core/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import {
   MAILBOX_LARGE_SHARE,
   MAILBOX_SHARES,

@@ -1,6 +1,6 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
 
-import type { Priority } from '../../core/priority-queue.ts'
+import type { Priority } from '../../core/base/priority-queue.ts'
 import type { MailRefusal } from '../frame-types.ts'
 import type { MailCounts } from './counters.ts'
 

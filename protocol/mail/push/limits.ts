@@ -1,8 +1,8 @@
 // Limits and settings of Web Push.
 
-import { optionalSecret } from '../../core/crypto/admission/keys.ts'
-import { isOrigin } from '../../core/settings/filter-lists.ts'
-import { secret, text } from '../../core/settings/setting-types.ts'
+import { optionalSecret } from '../../core/admission/keys.ts'
+import { isOrigin } from '../../core/edge/settings/filter-lists.ts'
+import { secret, text } from '../../core/edge/settings/setting-types.ts'
 
 /** A device that stays away gets at most one push in this time, however much mail arrives. */
 export const PUSH_EVERY_MS = 600_000

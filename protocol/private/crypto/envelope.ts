@@ -5,11 +5,11 @@
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
 //   signed   recipient 32 ‖ body
 
-import { isKeyOf } from '../../core/crypto/identity.ts'
+import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { concat, type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import type { PeerId } from '../../core/peer-id.ts'
-import { parsePeerId } from '../../core/peer-id-parser.ts'
-import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
+import { isKeyOf } from '../../core/identity/keys.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
 import { encodeAddress, PRIVATE_ADDRESS_BYTES, type PrivateAddress, tryDecodeAddress } from '../address.ts'
 import { PRIVATE_ENVELOPE_BYTES, SEAL_BYTES } from '../frames.ts'

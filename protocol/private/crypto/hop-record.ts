@@ -2,11 +2,11 @@
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
 
-import { isKeyOf } from '../../core/crypto/identity.ts'
+import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import type { PeerId } from '../../core/peer-id.ts'
-import { parsePeerId } from '../../core/peer-id-parser.ts'
-import { Reader, utf8, Writer } from '../../core/wire/bytes.ts'
+import { isKeyOf } from '../../core/identity/keys.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
 
 export interface HopKey {
   readonly key: Uint8Array

@@ -1,10 +1,10 @@
 // The id of a user's mailbox for private messages. The user shows the salt to the edge and to its
 // delivery hop. Both know who the user is, so no other peer can claim the mailbox.
 
+import { toBase64url } from '../../core/base/base64url.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
-import { type PeerId, peerIdText } from '../../core/peer-id.ts'
-import { toBase64url } from '../../core/wire/base64url.ts'
-import { utf8 } from '../../core/wire/bytes.ts'
+import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 
 const LABEL = utf8('waypost/1 private mailbox')
 

@@ -1,8 +1,8 @@
 // Decides to which delivery hop each cell goes. A deck has the same number of cards for each hop,
 // so a user sends equally many cells to all of them, with or without messages.
 
-import type { Random } from '../../core/machine-interface.ts'
-import type { PeerId } from '../../core/peer-id.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import { CARDS_OF_HOP, LAYER_HOPS_MAX } from '../limits.ts'
 import { shuffled } from '../random.ts'
 

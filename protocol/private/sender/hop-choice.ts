@@ -1,8 +1,8 @@
 // Chooses a user's entry and delivery hop. The user keeps both as long as they work, because each
 // change is a new chance to meet a hostile hop.
 
-import type { Random } from '../../core/machine-interface.ts'
-import type { PeerId } from '../../core/peer-id.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn } from '../directory.ts'
 import { LAYER_HOPS_MIN } from '../limits.ts'
 import { shuffled } from '../random.ts'

@@ -2,7 +2,7 @@
 // show which hop drops cells. A user believes only its own loops. It never judges hops by lost
 // messages, because then a change of hops would show that it has sent one.
 
-import type { PeerId } from '../../core/peer-id.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
   LAYER_HOPS_MAX,
   LAYER_HOPS_MIN,

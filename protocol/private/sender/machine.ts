@@ -2,9 +2,9 @@
 // Its traffic does not depend on its messages. It sends a message only on a
 // whole route through a network of the minimum size.
 
-import type { Machine } from '../../core/machine-interface.ts'
-import type { PeerId } from '../../core/peer-id.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import { censusOf, type Hop, hopsIn } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'
 import {

@@ -1,6 +1,6 @@
 // The messages that wait for a cell or for their receipt. Decides which one takes the next cell.
 
-import type { PeerId } from '../../core/peer-id.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
 import { RETRY_TICKS } from '../limits.ts'
 
 export interface Outgoing {

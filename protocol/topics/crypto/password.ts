@@ -1,10 +1,10 @@
 // The keys of a topic with a password: a tag that finds its relay, and the encryption of bodies.
 
+import { toBase64url } from '../../core/base/base64url.ts'
+import { utf8 } from '../../core/base/bytes.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { toBase64url } from '../../core/wire/base64url.ts'
-import { utf8 } from '../../core/wire/bytes.ts'
 import { ID_BYTES } from '../message.ts'
 
 /** Rounds of PBKDF2, as OWASP recommends. Another number gives other topics. */

@@ -1,8 +1,8 @@
 // Derives from the edge's secret the key that endorses speakers, and the names of groups.
 
+import { Reader, utf8 } from '../../core/base/bytes.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
-import { Reader, utf8 } from '../../core/wire/bytes.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import { toHex } from '../message.ts'

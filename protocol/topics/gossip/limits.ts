@@ -1,6 +1,6 @@
 // The settings and limits of gossip between subscribers.
 
-import type { Rate } from '../../core/rate-limit/token-bucket.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
 import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS, REPLAY_MS } from '../limits.ts'
 
 export interface GossipSettings {

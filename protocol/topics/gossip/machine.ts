@@ -8,9 +8,9 @@
 //
 // Timers run on the host's monotonic clock. Only the times in message ids are on the edge's clock, which each welcome tells us.
 
-import type { Machine, Random } from '../../core/machine-interface.ts'
-import { FULL, take } from '../../core/rate-limit/token-bucket.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import type { Machine, Random } from '../../core/base/machine-interface.ts'
+import { FULL, take } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { costOf, SPEAKER_LIFETIME_MS } from '../limits.ts'

@@ -1,7 +1,7 @@
 // The verified speakers of a topic, and the messages that wait for theirs.
 // A speaker has 5.3 kB, so it travels on request: from the source of a message whose speaker we lack.
 
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { costOf } from '../limits.ts'
 import { rememberSpeaker, type Speaker, type TopicMessage } from '../message.ts'
 import { HELD } from './limits.ts'

@@ -1,7 +1,7 @@
 // Limits of a relay object, and the settings that change them.
 
-import type { Rate } from '../../core/rate-limit/token-bucket.ts'
-import { integer, type ValuesOf } from '../../core/settings/setting-types.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
 import { PUBLISH_RATE, TOPIC_PING_MS } from '../limits.ts'
 
 /** The processor time of one write to a socket, as bench/topics.ts measured it in workerd. The simulator and the cost page use it too. */

@@ -10,9 +10,9 @@
 //    row, which says that it was active although it now has no sockets. An alarm wakes it, which is set while it has anything to pass
 //    on. An object without subscribers answers a call only after it has passed the call on, so its caller notices the crash.
 
-import type { Machine } from '../../core/machine-interface.ts'
-import { take } from '../../core/rate-limit/token-bucket.ts'
-import { equalBytes } from '../../core/wire/bytes.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
+import { take } from '../../core/base/token-bucket.ts'
 import { ROOT } from '../address.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'

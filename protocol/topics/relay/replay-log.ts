@@ -4,7 +4,7 @@
 // The log lives in memory, because a storage write for each message would cost more than relaying it. It outlives that memory
 // as a snapshot: a small one on a socket's attachment survives hibernation, and a full one starts off a new child object.
 
-import { Reader, Writer } from '../../core/wire/bytes.ts'
+import { Reader, Writer } from '../../core/base/bytes.ts'
 import { REPLAY_MS } from '../limits.ts'
 import { parseMessage, type TopicMessage } from '../message.ts'
 import { REPLAY_MAX } from './limits.ts'

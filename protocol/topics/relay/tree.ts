@@ -4,7 +4,7 @@
 // Regions are children of the root. Counts travel along the tree. Messages take a shortcut between
 // regions, because a detour over the root would cross an ocean twice.
 
-import { isRegion, milesBetween, type Region } from '../../core/regions.ts'
+import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
 import {
   BRANCHES_MAX,

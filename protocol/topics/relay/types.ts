@@ -1,6 +1,6 @@
 // The inputs and effects of the relay machine.
 
-import type { Region } from '../../core/regions.ts'
+import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { Speaker, TopicMessage } from '../message.ts'

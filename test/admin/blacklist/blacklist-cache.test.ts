@@ -3,8 +3,8 @@
 import { describe, expect, it } from 'vitest'
 import { BlacklistCache, retryAfterMsOf } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import { COPIES_MAX, COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import { BucketTable } from '../../../protocol/core/rate-limit/bucket-table.ts'
+import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
 const mallory = new Uint8Array(32).fill(1)
 const alice = new Uint8Array(32).fill(2)

@@ -12,9 +12,9 @@ import {
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { deployedWith, roomObject } from '../../core/rooms.edge.ts'

@@ -1,7 +1,7 @@
 // A peer that ignores the rate limits of the Worker is put on the blacklist.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/rate-limit/request-limits.ts'
+import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
 import { ask } from '../../core/gate-requests.edge.ts'
 import { deployedWith } from '../../core/rooms.edge.ts'
 import { newPeer } from '../../support/edge/socket.ts'

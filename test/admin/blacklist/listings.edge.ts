@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { asAdmin } from '../../support/edge/admin.ts'
 
 export const lists = (peer: Uint8Array, network: string, more: object = {}) =>

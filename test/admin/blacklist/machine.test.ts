@@ -19,7 +19,7 @@ import {
   weightOf,
 } from '../../../protocol/admin/blacklist/offences.ts'
 import type { BlacklistEffect, Offender } from '../../../protocol/admin/blacklist/types.ts'
-import { type PeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
 const bytesOf = (n: number) => new Uint8Array(32).fill(n & 0xff).map((b, i) => (i === 0 ? n >> 8 : b))
 const idOf = (n: number) => peerIdText(bytesOf(n))

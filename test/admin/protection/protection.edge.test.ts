@@ -2,19 +2,19 @@
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
-import { audienceOf } from '../../../protocol/core/crypto/admission/audience.ts'
-import { STAMP_BYTES } from '../../../protocol/core/crypto/admission/layout.ts'
-import { STAMP_BITS_MAX } from '../../../protocol/core/crypto/admission/limits.ts'
+import { audienceOf } from '../../../protocol/core/admission/audience.ts'
+import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,
-} from '../../../protocol/core/crypto/admission/pass-request.ts'
-import { peerIdOf, sessionOf } from '../../../protocol/core/crypto/identity.ts'
+} from '../../../protocol/core/admission/pass-request.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { ask, codes, enters } from '../../core/gate-requests.edge.ts'
 import { askWith, deployedWith } from '../../core/rooms.edge.ts'
 import { ADMIN, administered, asAdmin } from '../../support/edge/admin.ts'

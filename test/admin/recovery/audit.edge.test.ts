@@ -2,9 +2,9 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { AUDIT_KEPT_MS, AUDIT_READS_EVERY_MS, type AuditEntry } from '../../../protocol/core/audit.ts'
-import type { BookkeeperEnv } from '../../../protocol/core/bookkeeper.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
+import { AUDIT_KEPT_MS, AUDIT_READS_EVERY_MS, type AuditEntry } from '../../../protocol/core/edge/audit.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
 import { ADMIN, ADMIN_TOKEN, administered, asAdmin } from '../../support/edge/admin.ts'

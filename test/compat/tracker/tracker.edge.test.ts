@@ -10,8 +10,8 @@ import {
   TRACKER_WARM_UP,
 } from '../../../protocol/compat/tracker/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { shardOf } from '../../../protocol/core/names.ts'
-import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/rate-limit/gateway-limits.ts'
+import { shardOf } from '../../../protocol/core/base/names.ts'
+import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/edge/rate-limit/gateway-limits.ts'
 import { deployedWith } from '../../core/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { weightOf } from '../../../durable-objects/compat/y-websocket/weight.ts'
 import { DOCUMENT_WEIGHT_MAX } from '../../../protocol/compat/y-websocket/limits.ts'
-import { MIB } from '../../../protocol/core/units.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
 
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc') as () => void

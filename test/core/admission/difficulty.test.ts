@@ -3,13 +3,13 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { difficulty, PassLoad } from '../../../protocol/core/crypto/admission/difficulty.ts'
+import { difficulty, PassLoad } from '../../../protocol/core/admission/difficulty.ts'
 import {
   CHALLENGE_LIFETIME_MS,
   CHALLENGE_TRIES_MAX,
   SPENT_REMEMBERED_MAX,
-} from '../../../protocol/core/crypto/admission/limits.ts'
-import { ReplayCache } from '../../../protocol/core/crypto/admission/replay-cache.ts'
+} from '../../../protocol/core/admission/limits.ts'
+import { ReplayCache } from '../../../protocol/core/admission/replay-cache.ts'
 
 describe('difficulty', () => {
   it.each([

@@ -1,18 +1,14 @@
 // Shared by the admission tests: an edge with a secret, a peer with a key, and proofs of work.
 
-import { audienceOf } from '../../../protocol/core/crypto/admission/audience.ts'
-import {
-  type Challenge,
-  makeChallenge,
-  readChallenge,
-} from '../../../protocol/core/crypto/admission/challenge.ts'
-import { type EdgeKeys, edgeKeys } from '../../../protocol/core/crypto/admission/keys.ts'
-import { SCOPE } from '../../../protocol/core/crypto/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/crypto/admission/limits.ts'
-import { decidePass, type PassIssuer } from '../../../protocol/core/crypto/admission/pass-issuer.ts'
-import { encodePassRequest } from '../../../protocol/core/crypto/admission/pass-request.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
-import { ReplayCache } from '../../../protocol/core/crypto/admission/replay-cache.ts'
+import { audienceOf } from '../../../protocol/core/admission/audience.ts'
+import { type Challenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
+import { SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { decidePass, type PassIssuer } from '../../../protocol/core/admission/pass-issuer.ts'
+import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
+import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { ReplayCache } from '../../../protocol/core/admission/replay-cache.ts'
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random, suiteOf } from '../crypto/suites.ts'

@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { RosterPresence } from '../../../client/core/api/roster-presence.ts'
 import type { PeerId, Tab } from '../../../client/core/types.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { suiteOf } from '../crypto/suites.ts'
 
 const suite = await suiteOf('mixed')

@@ -10,9 +10,9 @@ import {
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
 import type { Tab } from '../../../client/core/types.ts'
 import type { IncomingFile, Transfer } from '../../../client/index.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
-import { encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())

@@ -3,18 +3,18 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { SERVICE, writeFrame, writeService } from '../../../protocol/core/crypto/broadcast/layout.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/layout.ts'
 import {
   BROADCAST_ANSWER_AGAIN_MS,
   BROADCAST_STEPS_MAX,
   BROADCAST_STEPS_MIN,
   SEALED_HEADER_BYTES,
-} from '../../../protocol/core/crypto/broadcast/limits.ts'
-import { ReceiverChain } from '../../../protocol/core/crypto/broadcast/receiver-chain.ts'
-import { SenderChain } from '../../../protocol/core/crypto/broadcast/sender-chain.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/group-encryption/limits.ts'
+import { ReceiverChain } from '../../../protocol/core/group-encryption/receiver-chain.ts'
+import { SenderChain } from '../../../protocol/core/group-encryption/sender-chain.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import {

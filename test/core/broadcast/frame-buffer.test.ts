@@ -2,7 +2,8 @@
 // their sender. Also requests for missing keys.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { BufferBudget, FrameBuffer } from '../../../protocol/core/crypto/broadcast/frame-buffer.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { BufferBudget, FrameBuffer } from '../../../protocol/core/group-encryption/frame-buffer.ts'
 import {
   BROADCAST_ASK_AGAIN_MS,
   BROADCAST_BYTES_MAX,
@@ -13,10 +14,9 @@ import {
   BROADCAST_HELD_MS,
   BROADCAST_OPENING_BYTES_MAX,
   BROADCAST_STEPS_MAX,
-} from '../../../protocol/core/crypto/broadcast/limits.ts'
-import { BroadcastReceiver } from '../../../protocol/core/crypto/broadcast/receiver.ts'
-import { ReceiverChain } from '../../../protocol/core/crypto/broadcast/receiver-chain.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+} from '../../../protocol/core/group-encryption/limits.ts'
+import { BroadcastReceiver } from '../../../protocol/core/group-encryption/receiver.ts'
+import { ReceiverChain } from '../../../protocol/core/group-encryption/receiver-chain.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { carry, carryFrames, carryService, company, idOf, leaves, Member } from './members.ts'
 

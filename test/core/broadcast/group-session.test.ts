@@ -1,18 +1,18 @@
 // Broadcasts from one member to the others: frames and keys, their order, and how keys are replaced.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { roomOfService } from '../../../protocol/core/crypto/broadcast/group-session.ts'
-import { SERVICE } from '../../../protocol/core/crypto/broadcast/layout.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
+import { roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
+import { SERVICE } from '../../../protocol/core/group-encryption/layout.ts'
 import {
   BROADCAST_BYTES_MAX,
   BROADCAST_GENERATION_MAX,
   BROADCAST_GENERATION_MS,
   BROADCAST_GENERATIONS_KEPT,
   BROADCAST_REPLACED_MS,
-} from '../../../protocol/core/crypto/broadcast/limits.ts'
-import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
-import { WaypostError } from '../../../protocol/core/errors.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/group-encryption/limits.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'

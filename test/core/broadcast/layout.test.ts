@@ -11,9 +11,9 @@ import {
   serviceTag,
   writeFrame,
   writeService,
-} from '../../../protocol/core/crypto/broadcast/layout.ts'
-import { BROADCAST_BYTES_MAX } from '../../../protocol/core/crypto/broadcast/limits.ts'
-import { CLASSES, pad, unpad } from '../../../protocol/core/crypto/broadcast/padding.ts'
+} from '../../../protocol/core/group-encryption/layout.ts'
+import { BROADCAST_BYTES_MAX } from '../../../protocol/core/group-encryption/limits.ts'
+import { CLASSES, pad, unpad } from '../../../protocol/core/group-encryption/padding.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
 

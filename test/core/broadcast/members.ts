@@ -1,12 +1,12 @@
 // Members of a room, the room that relays their frames, and their links. Shared by the broadcast
 // tests. Sent messages wait in queues until a test delivers them.
 
-import type { BroadcastDrop } from '../../../protocol/core/crypto/broadcast/drops.ts'
-import { GroupSession } from '../../../protocol/core/crypto/broadcast/group-session.ts'
-import type { BroadcastEffect } from '../../../protocol/core/crypto/broadcast/types.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { BroadcastDrop } from '../../../protocol/core/group-encryption/drops.ts'
+import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'
+import type { BroadcastEffect } from '../../../protocol/core/group-encryption/types.ts'
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
 

@@ -8,7 +8,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { BROADCAST_HELD_MS } from '../../../protocol/core/crypto/broadcast/limits.ts'
+import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 import { idOf, Member } from './members.ts'
 

@@ -1,10 +1,14 @@
 // The ledger of the storage budgets, and the allowances that isolates draw from it.
 
 import { describe, expect, it } from 'vitest'
-import { Budget } from '../../../protocol/core/budget/budget.ts'
-import { DEPLOYMENT_BUDGET, PAYER_BUDGET, STORED_BYTES_MAX } from '../../../protocol/core/budget/limits.ts'
-import { type Amount, type Cost, Ledger, NOTHING } from '../../../protocol/core/budget/machine.ts'
-import { quotaError, quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import {
+  DEPLOYMENT_BUDGET,
+  PAYER_BUDGET,
+  STORED_BYTES_MAX,
+} from '../../../protocol/core/edge/budget/limits.ts'
+import { type Amount, type Cost, Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
+import { quotaError, quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000, keptDays: 30 }

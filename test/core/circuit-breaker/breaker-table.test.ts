@@ -1,11 +1,11 @@
 // Circuit breakers of a class of objects and of single objects. Also load shedding.
 
 import { describe, expect, it } from 'vitest'
-import { BreakerTable, type ObjectCall } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import type { CallOutcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
-import { IN_FLIGHT_MS_MAX } from '../../../protocol/core/circuit-breaker/limits.ts'
-import { LoadShedder } from '../../../protocol/core/circuit-breaker/load-shedding.ts'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { BreakerTable, type ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import type { CallOutcome } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { IN_FLIGHT_MS_MAX } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
+import { LoadShedder } from '../../../protocol/core/edge/circuit-breaker/load-shedding.ts'
 
 const START = 1_000_000
 

@@ -9,7 +9,7 @@ import {
   type BreakerVerdict,
   type CallOutcome,
   CircuitBreaker,
-} from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
+} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 
 /** A realistic timestamp. A breaker that iterated over the time since 1970 would never finish. */
 const START = 1_700_000_000_000

@@ -2,6 +2,7 @@
 // refuse invalid input. The functions need no test runner and return their findings, so they run in
 // Node, in workerd and in a page.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
   ALGORITHMS,
   type Algorithm,
@@ -9,7 +10,6 @@ import {
   SIZES,
   type Suite,
 } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import { Findings } from './findings.ts'
 import { compareMeetings } from './meetings.ts'

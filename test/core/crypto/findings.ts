@@ -1,6 +1,6 @@
 // Collects what two implementations of cryptography disagree about. Runs in Node, in workerd and in a page.
 
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 
 type Bytes = Uint8Array | undefined
 

@@ -1,11 +1,11 @@
 // Two peers with different implementations connect, exchange messages and change keys. Like
 // differential.ts, which uses it, this runs on every host.
 
-import type { Session } from '../../../protocol/core/crypto/handshake/session.ts'
-import { KeyUpdater } from '../../../protocol/core/crypto/records/key-update.ts'
-import { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { Session } from '../../../protocol/core/session/handshake/session.ts'
+import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
+import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { DTLS, dial, identityNo, listen, meet, NOW } from '../handshake/peer-pair.ts'
 import type { Findings } from './findings.ts'
 

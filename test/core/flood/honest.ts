@@ -4,22 +4,22 @@
 
 import { randomBytes } from 'node:crypto'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
-import { readChallenge } from '../../../protocol/core/crypto/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/crypto/admission/limits.ts'
+import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,
-} from '../../../protocol/core/crypto/admission/pass-request.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
-import { peerIdOf, sessionOf } from '../../../protocol/core/crypto/identity.ts'
+} from '../../../protocol/core/admission/pass-request.ts'
+import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/limits.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'

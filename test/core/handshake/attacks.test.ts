@@ -2,11 +2,11 @@
 // test is about.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import type { Binding, MemberAddress } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { SIGN_INITIATOR, SIGN_RESPONDER } from '../../../protocol/core/crypto/handshake/labels.ts'
-import { readAuth } from '../../../protocol/core/crypto/handshake/layout.ts'
-import type { Identity } from '../../../protocol/core/crypto/identity.ts'
 import { concat, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { Identity } from '../../../protocol/core/identity/keys.ts'
+import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { SIGN_INITIATOR, SIGN_RESPONDER } from '../../../protocol/core/session/handshake/labels.ts'
+import { readAuth } from '../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { type Claim, Forger, forgedM2 } from './forgery.ts'
 import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'

@@ -2,9 +2,10 @@
 // byte between two peers. They are valid in everything that an attacker can know. So each attack
 // test reaches the one check that it is about.
 
-import { type Binding, encodeBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { boxKeys, NONCE_0 } from '../../../protocol/core/crypto/handshake/key-schedule.ts'
-import { NAME } from '../../../protocol/core/crypto/handshake/labels.ts'
+import { concat, type KemKeyPair, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type Binding, encodeBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { boxKeys, NONCE_0 } from '../../../protocol/core/session/handshake/key-schedule.ts'
+import { NAME } from '../../../protocol/core/session/handshake/labels.ts'
 import {
   type Auth,
   coveredM2,
@@ -13,8 +14,7 @@ import {
   writeAuth,
   writeM1,
   writeM3,
-} from '../../../protocol/core/crypto/handshake/layout.ts'
-import { concat, type KemKeyPair, type Suite } from '../../../protocol/core/crypto/suite.ts'
+} from '../../../protocol/core/session/handshake/layout.ts'
 
 /** Creates a proof when the transcript that it signs is known. */
 export type Claim = (transcript: Uint8Array) => Promise<Auth>

@@ -2,12 +2,12 @@
 // protocol.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { encodeBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { PathJoiner } from '../../../protocol/core/crypto/handshake/path-joiner.ts'
-import type { Session } from '../../../protocol/core/crypto/handshake/session.ts'
-import { KeyUpdater } from '../../../protocol/core/crypto/records/key-update.ts'
-import { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { encodeBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
+import type { Session } from '../../../protocol/core/session/handshake/session.ts'
+import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
+import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { digest, fixedSuite, hex } from '../crypto/golden.ts'
 import { type Cast, cast, DTLS, dial, listen, type Met, meet, NOW, RELAY } from './peer-pair.ts'
 

@@ -1,10 +1,10 @@
 // Successful handshakes between all pairs of implementations, also with lost or repeated messages.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { makeHello } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import { LENGTH, typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
-import { eraseSession, type Session } from '../../../protocol/core/crypto/handshake/session.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
+import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { LENGTH, typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import { eraseSession, type Session } from '../../../protocol/core/session/handshake/session.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
 

@@ -3,10 +3,10 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { encodeBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { LENGTH, typeOf } from '../../../protocol/core/crypto/handshake/layout.ts'
-import { PathJoiner, readJoining } from '../../../protocol/core/crypto/handshake/path-joiner.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
+import { encodeBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { LENGTH, typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import { PathJoiner, readJoining } from '../../../protocol/core/session/handshake/path-joiner.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { type Cast, cast, dial, drop, flipped, listen, m2Of, meet, patched, RELAY } from './peer-pair.ts'
 

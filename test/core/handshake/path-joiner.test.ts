@@ -2,16 +2,16 @@
 // see, and only by the peers of the link.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { type Binding, encodeBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { expand } from '../../../protocol/core/crypto/handshake/key-schedule.ts'
-import { PATH_JOIN } from '../../../protocol/core/crypto/handshake/labels.ts'
+import { concat, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type Binding, encodeBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { expand } from '../../../protocol/core/session/handshake/key-schedule.ts'
+import { PATH_JOIN } from '../../../protocol/core/session/handshake/labels.ts'
 import {
   coveredJoining,
   type Join,
   type Joinable,
   PathJoiner,
-} from '../../../protocol/core/crypto/handshake/path-joiner.ts'
-import { concat, type Suite } from '../../../protocol/core/crypto/suite.ts'
+} from '../../../protocol/core/session/handshake/path-joiner.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { cast, DTLS, dial, drop, flipped, listen, meet, patched, RELAY } from './peer-pair.ts'
 

@@ -1,11 +1,11 @@
 // Two peers that connect, and an attacker between them. Shared by the handshake tests.
 
-import type { Binding, RelayBinding } from '../../../protocol/core/crypto/handshake/channel-binding.ts'
-import { Initiator, type InitiatorOptions } from '../../../protocol/core/crypto/handshake/initiator.ts'
-import { Responder, type ResponderOptions } from '../../../protocol/core/crypto/handshake/responder.ts'
-import type { Session } from '../../../protocol/core/crypto/handshake/session.ts'
-import { type Identity, identityFromSeed } from '../../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import type { Binding, RelayBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import { Initiator, type InitiatorOptions } from '../../../protocol/core/session/handshake/initiator.ts'
+import { Responder, type ResponderOptions } from '../../../protocol/core/session/handshake/responder.ts'
+import type { Session } from '../../../protocol/core/session/handshake/session.ts'
 
 export const NOW = 1_800_000_000_000
 

@@ -1,7 +1,7 @@
 // The certificate fingerprint in a session description (SDP).
 
 import { describe, expect, it } from 'vitest'
-import { fingerprintOf } from '../../../protocol/core/key-exchange/dtls-fingerprint.ts'
+import { fingerprintOf } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 
 const hex = (first: string) =>
   [first, ...Array.from({ length: 31 }, (_, i) => (i + 16).toString(16))].join(':')

@@ -1,15 +1,15 @@
 // Runs a key exchange machine alone. The test sets the results of its tasks. Effects become lines
 // of words.
 
-import type { MessageType } from '../../../protocol/core/crypto/handshake/layout.ts'
-import type { Role } from '../../../protocol/core/crypto/handshake/session.ts'
-import { KeyExchangeMachine } from '../../../protocol/core/key-exchange/machine.ts'
+import type { PathName } from '../../../protocol/core/link/path.ts'
+import type { MessageType } from '../../../protocol/core/session/handshake/layout.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
 import type {
   KeyExchangeEffect,
   KeyExchangeInput,
   TaskResult,
-} from '../../../protocol/core/key-exchange/types.ts'
-import type { PathName } from '../../../protocol/core/path.ts'
+} from '../../../protocol/core/session/key-exchange/types.ts'
 
 export class Script {
   readonly machine: KeyExchangeMachine

@@ -3,13 +3,13 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { HANDSHAKE_DROPS } from '../../../protocol/core/crypto/handshake/drops.ts'
-import { KeyExchangeMachine } from '../../../protocol/core/key-exchange/machine.ts'
+import { HANDSHAKE_DROPS } from '../../../protocol/core/session/handshake/drops.ts'
+import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
 import type {
   KeyExchangeEffect,
   KeyExchangeInput,
   TaskResult,
-} from '../../../protocol/core/key-exchange/types.ts'
+} from '../../../protocol/core/session/key-exchange/types.ts'
 
 type Begun = Extract<KeyExchangeEffect, { kind: 'begin' }>
 const TYPES = ['m1', 'm2', 'm3', 'join', 'accept'] as const

@@ -3,6 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import {
   FRAGMENT_BYTES_MAX,
   LINK_MESSAGE_BYTES_MAX,
@@ -12,7 +13,6 @@ import {
 import { type LinkEffect, LinkMachine } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { ReceivingLane } from '../../../protocol/core/link/receiver.ts'
-import { KIB, MIB } from '../../../protocol/core/units.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import type { LinkAckFrame, LinkDataFrame, LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { frameLike } from '../wire/arbitrary.ts'

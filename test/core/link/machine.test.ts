@@ -1,6 +1,7 @@
 // The link machine, with one situation in each test.
 
 import { describe, expect, it } from 'vitest'
+import { MIB } from '../../../protocol/core/base/units.ts'
 import {
   FRAGMENT_BYTES_MAX,
   LINK_MESSAGE_BYTES_MAX,
@@ -8,7 +9,6 @@ import {
   LINK_WINDOW_BYTES,
   RESEND_MIN_MS,
 } from '../../../protocol/core/link/limits.ts'
-import { MIB } from '../../../protocol/core/units.ts'
 import { FAIR, World } from './simulation.ts'
 
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length

@@ -1,8 +1,8 @@
 // How clients choose a server: by rendezvous hashing if they must meet, and by a score otherwise.
 
 import { describe, expect, it } from 'vitest'
-import { type RelayFacts, relayScore } from '../../../protocol/core/relay-score.ts'
-import { hash, rendezvousOrder } from '../../../protocol/core/rendezvous-hash.ts'
+import { hash, rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import { type RelayFacts, relayScore } from '../../../protocol/core/failover/relay-score.ts'
 
 describe('rendezvous hashing', () => {
   const ten = Array.from({ length: 10 }, (_, i) => `https://edge-${i}.example/`)

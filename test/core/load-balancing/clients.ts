@@ -2,7 +2,7 @@
 // clients could know: the relays in the order of a bootstrap, pings of the first few, and slightly
 // old loads.
 
-import type { Region } from '../../../protocol/core/regions.ts'
+import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../sim/latency.ts'
 import { Random } from '../../sim/random.ts'
 import { BOUNDED_LOAD, byScore, least, STRATEGIES, type Strategy, type Target } from './strategies.ts'

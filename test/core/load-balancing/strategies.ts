@@ -2,10 +2,10 @@
 // and rendezvous hashing. Edges of one application share nothing, so a request cannot go to just
 // any edge.
 
-import type { Random } from '../../../protocol/core/machine-interface.ts'
-import { milesBetween, type Region } from '../../../protocol/core/regions.ts'
-import { type RelayFacts, relayScore } from '../../../protocol/core/relay-score.ts'
-import { hash } from '../../../protocol/core/rendezvous-hash.ts'
+import type { Random } from '../../../protocol/core/base/machine-interface.ts'
+import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
+import { milesBetween, type Region } from '../../../protocol/core/edge/regions.ts'
+import { type RelayFacts, relayScore } from '../../../protocol/core/failover/relay-score.ts'
 
 export interface Target extends RelayFacts {
   readonly id: string

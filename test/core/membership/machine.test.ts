@@ -6,7 +6,7 @@ import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
-} from '../../../protocol/core/membership/machine.ts'
+} from '../../../protocol/core/room/membership/machine.ts'
 
 /** Records each effect as a short sentence. */
 class Scene {

@@ -1,5 +1,5 @@
 // How two peers open a direct connection, keep it, and give up. Each test has one situation of
-// protocol/core/negotiation/README.md.
+// protocol/core/webrtc/negotiation/README.md.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -7,7 +7,7 @@ import {
   ATTEMPT_TIMEOUT_MS,
   RESTART_TIMEOUT_MS,
   SIGNAL_RESEND_MS,
-} from '../../../protocol/core/negotiation/limits.ts'
+} from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { seeded } from '../link/simulation.ts'
 import { Pair } from './pair.ts'
 

@@ -1,16 +1,16 @@
 // NAT types from candidates, and the attempts that two profiles rule out.
 
 import { describe, expect, it } from 'vitest'
-import { type Candidate, type Gathered, natOf } from '../../../protocol/core/paths/nat.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { type Candidate, type Gathered, natOf } from '../../../protocol/core/webrtc/paths/nat.ts'
 import {
   decodeProfile,
   encodeProfile,
   PROFILE_SIGNAL,
   type Profile,
   skipReason,
-} from '../../../protocol/core/paths/profile.ts'
-import { fastestServer, serversToTime } from '../../../protocol/core/paths/turn-choice.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/webrtc/paths/profile.ts'
+import { fastestServer, serversToTime } from '../../../protocol/core/webrtc/paths/turn-choice.ts'
 
 const host: Candidate = { type: 'host', address: 'a.local', port: 50_000, foundation: '1' }
 const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candidate => ({

@@ -1,8 +1,12 @@
 // Two real link machines choose between a WebRTC path and the relay.
 
 import { describe, expect, it } from 'vitest'
-import type { PathName } from '../../../protocol/core/path.ts'
-import { CLOUDFLARE_TURN_CENTS, COMPARE_EVERY_MS, RELAY_CENTS } from '../../../protocol/core/paths/limits.ts'
+import type { PathName } from '../../../protocol/core/link/path.ts'
+import {
+  CLOUDFLARE_TURN_CENTS,
+  COMPARE_EVERY_MS,
+  RELAY_CENTS,
+} from '../../../protocol/core/webrtc/paths/limits.ts'
 import { FAIR, seeded, World } from '../link/simulation.ts'
 
 function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {

@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import type { Edges } from '../../../client/core/edge/edges.ts'
 import { type ConnectableLink, DirectConnections } from '../../../client/core/webrtc/direct-connections.ts'
-import { DEFAULT_PATH_INFO } from '../../../protocol/core/bootstrap.ts'
-import { decodeProfile, encodeProfile } from '../../../protocol/core/paths/profile.ts'
+import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
+import { decodeProfile, encodeProfile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/codec.ts'
 
 function answersOf(notDirect: 'relay-only' | undefined): unknown[] {

@@ -2,13 +2,13 @@
 // Also the extra difficulty of the proof of work for an address with many requests.
 
 import { expect, it } from 'vitest'
-import { OverloadLimit } from '../../../protocol/core/rate-limit/overload.ts'
+import { OverloadLimit } from '../../../protocol/core/edge/rate-limit/overload.ts'
 import {
   PRESSED_ADDRESS_BURST,
   PRESSED_FOR_MS,
   PRESSED_PEER_BURST,
-} from '../../../protocol/core/rate-limit/request-limits.ts'
-import { pressureBits } from '../../../protocol/core/rate-limit/work-factor.ts'
+} from '../../../protocol/core/edge/rate-limit/request-limits.ts'
+import { pressureBits } from '../../../protocol/core/edge/rate-limit/work-factor.ts'
 
 const AT = 1_000_000
 

@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { FULL, type Rate, take } from '../../../protocol/core/rate-limit/token-bucket.ts'
+import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 
 const rates: fc.Arbitrary<Rate> = fc.record({
   perSecond: fc.integer({ min: 1, max: 1_000 }),

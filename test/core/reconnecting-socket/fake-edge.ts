@@ -2,7 +2,7 @@
 // and closes the sockets that the machine requests, and answers its pings. Subclasses handle the
 // messages. Time is a number.
 
-import type { Machine } from '../../../protocol/core/machine-interface.ts'
+import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import type {
   SocketEffect,
   SocketInput,

@@ -2,10 +2,10 @@
 // it. An attacker with the old keys cannot decrypt new records.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { OLD_EPOCH_MS } from '../../../protocol/core/crypto/records/receiver.ts'
-import { STEP_MS } from '../../../protocol/core/crypto/records/sender.ts'
 import type { Backend, Encapsulated, Kem, Suite } from '../../../protocol/core/crypto/suite.ts'
-import { REKEY_BYTES, REKEY_MS } from '../../../protocol/core/key-exchange/limits.ts'
+import { REKEY_BYTES, REKEY_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
+import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
+import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
 import { BULK, CONTROL, End, ends, GOSSIP, passes } from './record-pair.ts'

@@ -1,10 +1,10 @@
 // Two ends of a link with shared secrets, without a handshake. Shared by the tests of records.
 
-import { KeyUpdater } from '../../../protocol/core/crypto/records/key-update.ts'
-import type { RecordType } from '../../../protocol/core/crypto/records/layout.ts'
-import { type RecordChannel, RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
+import type { RecordType } from '../../../protocol/core/session/records/layout.ts'
+import { type RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 
 export const CONTROL: RecordChannel = { path: 0, lane: 0, ordered: true }
 export const BULK: RecordChannel = { path: 0, lane: 1, ordered: true }

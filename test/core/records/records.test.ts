@@ -3,16 +3,20 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from '../../../protocol/core/crypto/records/epoch.ts'
+import { type Backend, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import {
+  EPOCHS_BEHIND_MAX,
+  EpochKeys,
+  STEPS_AHEAD_MAX,
+} from '../../../protocol/core/session/records/epoch.ts'
 import {
   HEADER_BYTES,
   OVERHEAD_BYTES,
   RECORD_FRONT_BYTES,
-} from '../../../protocol/core/crypto/records/layout.ts'
-import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../protocol/core/crypto/records/receiver.ts'
-import { RecordLayer } from '../../../protocol/core/crypto/records/record-layer.ts'
-import { STEP_MS, STEP_RECORDS } from '../../../protocol/core/crypto/records/sender.ts'
-import { type Backend, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
+} from '../../../protocol/core/session/records/layout.ts'
+import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../protocol/core/session/records/receiver.ts'
+import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
+import { STEP_MS, STEP_RECORDS } from '../../../protocol/core/session/records/sender.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'

@@ -1,12 +1,12 @@
 // One client in one room, with a simulated room. The room can send anything, and records what the
 // checks of the machine’s invariants need.
 
-import { RoomClientMachine } from '../../../protocol/core/room-client/machine.ts'
+import { RoomClientMachine } from '../../../protocol/core/room/client/machine.ts'
 import type {
   RoomClientConfig,
   RoomClientEffect,
   RoomClientInput,
-} from '../../../protocol/core/room-client/types.ts'
+} from '../../../protocol/core/room/client/types.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'

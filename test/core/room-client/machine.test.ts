@@ -1,15 +1,15 @@
-// Each transition in protocol/core/room-client/README.md, and the behaviour around them.
+// Each transition in protocol/core/room/client/README.md, and the behaviour around them.
 
 import { describe, expect, it } from 'vitest'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   JOIN_TIMEOUT_MS,
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
   RECONNECT_MAX_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { KEEP_ALIVE_MS, READ_REPORT_BYTES } from '../../../protocol/core/room/limits.ts'
-import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { KEEP_ALIVE_MS, READ_REPORT_BYTES } from '../../../protocol/core/room/server/limits.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../reconnecting-socket/fake-edge.ts'
 import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'

@@ -1,11 +1,11 @@
-// The invariants of protocol/core/room-client/machine.ts under random events of the network, the
+// The invariants of protocol/core/room/client/machine.ts under random events of the network, the
 // edge and the application. The scene throws if a peer arrives twice, if a frame is sent too early
 // or on a closed socket, or if the machine loops.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { anyFrame, frameLike } from '../wire/arbitrary.ts'

@@ -4,9 +4,9 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { DEFAULT_ROOM_CONFIG } from '../../../protocol/core/room/config.ts'
-import { SendQueue } from '../../../protocol/core/room-client/send-queue.ts'
-import { MIB } from '../../../protocol/core/units.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import { SendQueue } from '../../../protocol/core/room/client/send-queue.ts'
+import { DEFAULT_ROOM_CONFIG } from '../../../protocol/core/room/server/config.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { FRAME, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'

@@ -1,20 +1,20 @@
 // An outbox and the inbox of one of its members, with links and frames that the tests hold back or lose by hand.
 
 import { describe, expect, it } from 'vitest'
-import { type InboxInput, RoomInbox } from '../../../protocol/core/room-delivery/inbox.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import {
   isPosition,
   isStatus,
   type Position,
   type Status,
-} from '../../../protocol/core/room-delivery/messages.ts'
+} from '../../../protocol/core/room/delivery/messages.ts'
 import {
   type OutboxEffect,
   type OutboxInput,
   RoomOutbox,
   UNCONFIRMED_MAX,
-} from '../../../protocol/core/room-delivery/outbox.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+} from '../../../protocol/core/room/delivery/outbox.ts'
 
 type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
 

@@ -7,7 +7,7 @@ import { FINE, ROUGH, type Weather } from '../../sim/network.ts'
 import { Random } from '../../sim/random.ts'
 import { Town } from '../../sim/room-story.ts'
 
-const GHOST_MS_MAX = 45_000 // protocol/core/room/limits.ts: gone within 45 s
+const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts: gone within 45 s
 
 /**
  * Runs about ten minutes in which up to this many people join, leave, vanish and reload. Ends with

@@ -1,7 +1,7 @@
 // What a member that reconnects can conclude from the room's record of departures. test/sim/clients checks the resulting `missed` events.
 
 import { expect, it } from 'vitest'
-import { knowsAllDeparted } from '../../../protocol/core/departures.ts'
+import { knowsAllDeparted } from '../../../protocol/core/room/departures.ts'
 import type { WelcomeFrame } from '../../../protocol/core/wire/frames.ts'
 import { Person, Room } from './members.ts'
 

@@ -1,13 +1,13 @@
-// The invariants of protocol/core/room/machine.ts under random conversations: joins, reloads,
+// The invariants of protocol/core/room/server/machine.ts under random conversations: joins, reloads,
 // reconnects, all kinds of messages, invalid bytes, lost sockets, and time. After each step, the
 // views of all members must match the room.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { RoomConfig } from '../../../protocol/core/room/config.ts'
-import { REFUSALS_PER_SECOND } from '../../../protocol/core/room/limits.ts'
-import type { RoomEffect } from '../../../protocol/core/room/machine.ts'
-import { packMember, unpackMember } from '../../../protocol/core/room/member.ts'
+import type { RoomConfig } from '../../../protocol/core/room/server/config.ts'
+import { REFUSALS_PER_SECOND } from '../../../protocol/core/room/server/limits.ts'
+import type { RoomEffect } from '../../../protocol/core/room/server/machine.ts'
+import { packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
 import { toHex } from '../wire/notation.ts'
 import { expectAgreement, Person, Room } from './members.ts'
 import { Conversation, type Step, step } from './model.ts'

@@ -1,6 +1,7 @@
 // The limits of a room: what happens at each, and that only the member that exceeds it is affected.
 
 import { describe, expect, it } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
   METADATA_BYTES_MAX,
   REFUSALS_BURST,
@@ -9,8 +10,7 @@ import {
   TOKENS_PER_SECOND,
   UNREAD_BYTES_CEILING,
   UNREAD_BYTES_MAX,
-} from '../../../protocol/core/room/limits.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/room/server/limits.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'

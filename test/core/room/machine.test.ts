@@ -1,8 +1,8 @@
 // The signaling room: joining, reconnecting, leaving, and messages between members. The tests
-// follow the transitions in protocol/core/room/README.md.
+// follow the transitions in protocol/core/room/server/README.md.
 
 import { describe, expect, it } from 'vitest'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
   CONNECTIONS_OF_PEER_MAX,
   HELLO_BYTES_MAX,
@@ -10,8 +10,8 @@ import {
   METADATA_BYTES_MAX,
   PRESENCE_TIMEOUT_MS,
   ROOM_PEERS_MAX,
-} from '../../../protocol/core/room/limits.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/room/server/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'

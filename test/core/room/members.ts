@@ -2,12 +2,12 @@
 // moves only when a test moves it. Meanwhile connected people send their pings.
 
 import { expect } from 'vitest'
-import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../../protocol/core/room/config.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/limits.ts'
-import type { RoomEffect } from '../../../protocol/core/room/machine.ts'
-import type { Member } from '../../../protocol/core/room/member.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../../protocol/core/room/server/config.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
+import type { RoomEffect } from '../../../protocol/core/room/server/machine.ts'
+import type { Member } from '../../../protocol/core/room/server/member.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import { type FrameKind, type LeftReason, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame, JoinFrame } from '../../../protocol/core/wire/frames.ts'

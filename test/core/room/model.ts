@@ -2,7 +2,7 @@
 // print. `Conversation` runs them.
 
 import fc from 'fast-check'
-import { UNREAD_BYTES_MAX } from '../../../protocol/core/room/limits.ts'
+import { UNREAD_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'
 import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/limits.ts'

@@ -9,8 +9,8 @@ import {
   parseAllowed,
   parseEdges,
   parseOrigins,
-} from '../../../protocol/core/settings/filter-lists.ts'
-import { integer, json, oneOf, secret, text } from '../../../protocol/core/settings/setting-types.ts'
+} from '../../../protocol/core/edge/settings/filter-lists.ts'
+import { integer, json, oneOf, secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
 
 describe('setting', () => {
   it('integer setting: accepts whole numbers in its range, or uses the default', () => {

@@ -4,12 +4,12 @@
 import { createDecipheriv, createHmac } from 'node:crypto'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import {
   decodeEntry,
   encodeEntry,
   entryEncryption,
-} from '../../../protocol/core/crypto/storage/entry-encryption.ts'
-import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+} from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 
 const keeping = { subtle: crypto.subtle as unknown as Subtle, suite: fixedSuite('storage') }

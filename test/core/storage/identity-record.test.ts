@@ -3,23 +3,23 @@
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
-import { makeBackup, openBackup } from '../../../protocol/core/crypto/storage/backup.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
 import {
   type IdentityMetadata,
   newSecrets,
   openSecrets,
   sealedBytes,
   sealSecrets,
-} from '../../../protocol/core/crypto/storage/identity-record.ts'
-import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from '../../../protocol/core/crypto/storage/limits.ts'
+} from '../../../protocol/core/identity/storage/identity-record.ts'
+import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from '../../../protocol/core/identity/storage/limits.ts'
 import {
   lockBox,
   type StorageCrypto,
   unlockBox,
-} from '../../../protocol/core/crypto/storage/passphrase-encryption.ts'
-import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 
 const subtle = crypto.subtle as unknown as Subtle

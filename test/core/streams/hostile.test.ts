@@ -3,6 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { Writer } from '../../../protocol/core/base/bytes.ts'
 import {
   decodeStreams,
   type StreamFrame,
@@ -19,7 +20,6 @@ import {
 } from '../../../protocol/core/streams/limits.ts'
 import { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { StreamsEffect } from '../../../protocol/core/streams/types.ts'
-import { Writer } from '../../../protocol/core/wire/bytes.ts'
 
 /** A streams machine that opens odd streams, so its peer opens even ones. */
 class Victim {

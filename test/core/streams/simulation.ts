@@ -2,7 +2,7 @@
 // streams throws if a byte is lost, repeated or out of order, or if a side holds more than a
 // window.
 
-import type { DropReason } from '../../../protocol/core/drops.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import {
   STREAM_WINDOW_BYTES_MAX,
   STREAMS_MESSAGE_BYTES_MAX,

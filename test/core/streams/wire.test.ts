@@ -4,6 +4,7 @@
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import {
   decodeStreams,
   STREAM_FRAME,
@@ -13,7 +14,6 @@ import {
   writeStreamFrame,
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
-import { WireError, Writer } from '../../../protocol/core/wire/bytes.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { bytes, u32 } from '../wire/arbitrary.ts'
 import { annotated, type Block, blocksOf, columns, tablesUnder, toHex } from '../wire/notation.ts'

@@ -1,13 +1,13 @@
 // The standard formats of traces: the W3C header traceparent, and the body of an export.
 
 import { describe, expect, it } from 'vitest'
-import { exportRequest } from '../../../protocol/core/trace/otlp.ts'
+import { exportRequest } from '../../../protocol/core/edge/trace/otlp.ts'
 import {
   formatTraceparent,
   newSpanId,
   newTraceId,
   parseTraceparent,
-} from '../../../protocol/core/trace/trace-context.ts'
+} from '../../../protocol/core/edge/trace/trace-context.ts'
 
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736'
 const SPAN = '00f067aa0ba902b7'

@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { framesOf, messagesOf, packMessage } from '../../../protocol/core/wire/batch.ts'
-import { WireError } from '../../../protocol/core/wire/bytes.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
 

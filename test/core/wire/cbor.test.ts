@@ -2,8 +2,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/wire/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/wire/cbor.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 
 const arriving = (value: unknown) => decodeCbor(encodeCbor([value], 'message'))[0]
 const hex = (value: unknown) => Buffer.from(encodeCbor([value], 'message')).toString('hex')

@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
-import { WireError } from '../../../protocol/core/wire/bytes.ts'
 import { decode, encode, encodeInPieces, relayInPlace, tryDecode } from '../../../protocol/core/wire/codec.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'

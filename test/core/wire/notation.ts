@@ -1,7 +1,7 @@
 // The notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so that no
 // block passes unread.
 
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 
 export interface Block {
   readonly line: number

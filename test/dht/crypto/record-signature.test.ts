@@ -2,10 +2,10 @@
 // without that check.
 
 import { beforeAll, describe, expect, it } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import type { Identity } from '../../../protocol/core/crypto/identity.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { makeValue } from '../../../protocol/dht/crypto/digest.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import { ipnsKey, nameKey } from '../../../protocol/dht/crypto/record-keys.ts'

@@ -2,10 +2,10 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { leadingZeros } from '../../../protocol/core/crypto/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
+import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
+import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_STAMP_BITS } from '../../../protocol/dht/limits.ts'
 import { checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'

@@ -1,7 +1,7 @@
 // A few mesh nodes with the links that a test draws, in simulated time. A message takes 10 ms, and a verification 3 ms.
 // The test plays members without a machine.
 
-import { DropCounts } from '../../../protocol/core/drops.ts'
+import { DropCounts } from '../../../protocol/core/base/drops.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import {
   type Answer,

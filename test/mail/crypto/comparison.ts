@@ -1,8 +1,8 @@
 // Compares two implementations of the cryptography: each opens what the other has sealed. Runs in Node and in pages, by
 // test/core/crypto/differential.ts.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { open, seal } from '../../../protocol/mail/crypto/hpke.ts'
 import { verifyPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import type { Findings } from '../../core/crypto/findings.ts'

@@ -1,9 +1,9 @@
 // Peers that write to each other, and the prekeys that an edge has of them. Depends on no test runner and no host,
 // since differential.ts runs it everywhere.
 
-import { type Identity, identityFromSeed } from '../../../protocol/core/crypto/identity.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { type Bundle, readBundle } from '../../../protocol/mail/crypto/prekey-bundle.ts'
 import { joinBundle, splitPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'

@@ -2,9 +2,9 @@
 // tests.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import type { Identity } from '../../../protocol/core/crypto/identity.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { Session, Speaking } from '../../../protocol/mail/crypto/session.ts'

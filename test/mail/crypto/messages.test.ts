@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-bundle.ts'
 import { packCorrespondence, packPrekeys } from '../../../protocol/mail/crypto/serialization.ts'
 import {

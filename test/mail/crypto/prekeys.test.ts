@@ -214,15 +214,15 @@ describe('malicious edge', () => {
     expect(names).toEqual(
       new Set([
         'protocol/core/crypto/contexts.ts',
-        'protocol/core/crypto/identity.ts',
+        'protocol/core/identity/keys.ts',
         'protocol/mail/crypto/layout.ts',
         'protocol/mail/crypto/labels.ts',
         'protocol/mail/crypto/merkle-tree.ts',
         'protocol/mail/crypto/prekey-publication.ts',
         'protocol/core/crypto/suite.ts',
         'protocol/mail/limits.ts',
-        'protocol/core/units.ts',
-        'protocol/core/wire/bytes.ts',
+        'protocol/core/base/units.ts',
+        'protocol/core/base/bytes.ts',
         'protocol/core/wire/frame-registry.ts',
       ]),
     )

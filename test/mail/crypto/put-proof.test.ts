@@ -2,12 +2,12 @@
 // envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { type ChallengeFor, makeChallenge } from '../../../protocol/core/crypto/admission/challenge.ts'
-import { edgeKeys } from '../../../protocol/core/crypto/admission/keys.ts'
-import { SCOPE } from '../../../protocol/core/crypto/admission/layout.ts'
-import { CHALLENGE_LIFETIME_MS, STAMP_PUZZLES } from '../../../protocol/core/crypto/admission/limits.ts'
-import { stampPlace } from '../../../protocol/core/crypto/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/crypto/admission/proof-of-work-solver.ts'
+import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
+import { SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { CHALLENGE_LIFETIME_MS, STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { stampPlace } from '../../../protocol/core/admission/proof-of-work.ts'
+import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,

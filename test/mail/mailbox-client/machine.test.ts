@@ -7,7 +7,7 @@ import {
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/limits.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'

@@ -1,7 +1,7 @@
 // A mailbox client and its real mailbox. Their connection breaks, falls silent, or is cut when the edge restarts, and
 // the store fails at times. Messages wait until the test delivers them. Time is simulated.
 
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decodeMail, encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'

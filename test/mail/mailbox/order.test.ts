@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/priority-queue.ts'
+import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
 import { Box, numberOf, UNPACED } from './mailbox.ts'
 
 /** Stores this many envelopes of each priority, in turns. */

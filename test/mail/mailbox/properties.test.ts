@@ -4,7 +4,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority } from '../../../protocol/core/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { Box, HOUR_MS, idOf, KIB, numberOf, putOf, UNPACED } from './mailbox.ts'
 
 const priority = fc.constantFrom<Priority>(...PRIORITIES)

@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'
 import { MAILBOX_SHARES } from '../../../protocol/mail/mailbox/limits.ts'
 import { Usage } from '../../../protocol/mail/mailbox/quota.ts'

@@ -2,7 +2,7 @@
 // stores, and uses them synchronously.
 
 import { describe, expect, it } from 'vitest'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type MailCounts, NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/counters.ts'
 import type { EnvelopeStore, OwnerStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
 

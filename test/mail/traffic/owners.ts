@@ -2,9 +2,9 @@
 // pages. They acknowledge envelopes in batches, early or late, and repeat acknowledgements that may be lost, like the
 // client.
 
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail } from '../../../protocol/mail/frames.ts'
 import { mailSubprotocols } from '../../../protocol/mail/mailbox/upgrade-headers.ts'

@@ -1,8 +1,8 @@
 // Senders that write to mailboxes without end. Each has a few lines, which are a mailbox and a priority. In each line
 // it sends one envelope after another, and repeats it until there is an answer.
 
-import { PRIORITIES, type Priority } from '../../../protocol/core/priority-queue.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'

@@ -1,8 +1,8 @@
 // Attacks on private routes. Each returns true if it succeeds. attacks.sim.test.ts runs each one
 // against the code as it is, and against a copy without one defence.
 
-import { type PeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from '../../../protocol/private/crypto/boxes.ts'
 import { type Hop, hopsIn, LAYERS, type Layer, layerFor } from '../../../protocol/private/directory.ts'
 import type { Cell } from '../../../protocol/private/frames.ts'

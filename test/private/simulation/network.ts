@@ -1,7 +1,7 @@
 // A network of the real hop and sender machines, one tick at a time. Frames arrive within their
 // tick. A box is a label for its content here, because encryption would take nearly all the time.
 
-import { type PeerId, peerIdText } from '../../../protocol/core/peer-id.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { BoxContent, Payload } from '../../../protocol/private/crypto/boxes.ts'
 import { type Hop, LAYERS, type Layer } from '../../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../../protocol/private/frames.ts'

@@ -1,6 +1,6 @@
 // An observer that sees every cell on every link, and tries to find the sender of a message.
 
-import type { PeerId } from '../../../protocol/core/peer-id.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { SentCell, SimNetwork, SimUser } from './network.ts'
 
 /** The hops that also tell the observer what they know. */

@@ -9,7 +9,7 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/core/api/types.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/timeouts.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { Page } from './network.ts'
 
 export const CHANNELS = ['chat', 'moves'] as const

@@ -4,10 +4,10 @@
 // such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
 
 import type { Peer } from '../../../client/core/api/types.ts'
-import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/membership/machine.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/limits.ts'
-import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
+import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/room/membership/machine.ts'
+import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   type Call,
   type Client,

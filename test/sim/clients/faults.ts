@@ -5,7 +5,7 @@ import {
   PONG_TIMEOUT_MS,
   RECONNECT_MAX_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { KEEP_ALIVE_MS } from '../../../protocol/core/room/limits.ts'
+import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import type { Random } from '../random.ts'
 import type { Page } from './network.ts'
 import type { Stage } from './realm.ts'

@@ -1,9 +1,9 @@
 // The globals that the product sees in the simulation: clocks, timers, random numbers, cryptography and the network. Each of them acts for
 // the realm that runs now.
 
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { equalBytes } from '../../../protocol/core/wire/bytes.ts'
 import { cheapSuite, checksum } from '../cheap-suite.ts'
 import { KEY_SIZES } from './bundle.ts'
 import { FakeHeaders, FakeRequest, FakeResponse } from './http.ts'

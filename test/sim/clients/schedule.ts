@@ -7,8 +7,8 @@
 // 5. All clients close, and must leave no timer and no connection behind.
 
 import type { connect } from '../../../client/connect.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/negotiation/limits.ts'
-import { RECONNECT_GRACE_MS } from '../../../protocol/core/timeouts.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Random } from '../random.ts'
 import { promisesKept, World } from '../simulator.ts'
 import { CHANNELS, Client, type MessagePlan, NEVER, Visit } from './application.ts'

@@ -3,9 +3,9 @@
 // (test/sim/roster-view.ts).
 
 import { exports } from 'cloudflare:workers'
-import { sessionOf } from '../../../protocol/core/crypto/identity.ts'
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { equalBytes, utf8 } from '../../../protocol/core/wire/bytes.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import {
   type FrameKind,

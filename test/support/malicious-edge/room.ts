@@ -3,10 +3,10 @@
 // them to another member, or change them.
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
+import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
-import { fromBase64url } from '../../../protocol/core/wire/base64url-decoder.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'

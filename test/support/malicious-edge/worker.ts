@@ -1,7 +1,7 @@
 // The entry of a malicious edge for tests. It does all that the honest edge does. It has two more
 // routes: one for the accomplice, and one for orders to lie.
 
-import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/names.ts'
+import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { Env } from '../../../workers/core/feature.ts'
 import edge from '../../../workers/index.ts'
 import { ACCOMPLICE_PATH, ORDERS_PATH } from '../accomplice/orders.ts'

@@ -1,6 +1,6 @@
 // The relay objects of one simulated topic. Each runs the real machine in the middle of its region.
 
-import { readSettings } from '../../../protocol/core/settings/setting-types.ts'
+import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOT, regionOfNode } from '../../../protocol/topics/address.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import {

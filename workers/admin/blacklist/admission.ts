@@ -8,7 +8,7 @@ import {
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
-import { roomObjectName } from '../../../protocol/core/names.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
 

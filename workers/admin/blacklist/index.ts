@@ -6,9 +6,9 @@ import {
   LISTING_UNTIL_MS_MAX,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import { parsePeerId } from '../../../protocol/core/peer-id-parser.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
 import { compatUserPeer } from '../../core/access/compat-clients.ts'
 import { addAuditDetails } from '../../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'

@@ -2,7 +2,7 @@
 // client, because some know no other edge, and mailboxes stay open at all edges.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
-import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { described, flag, json, ms, object, optional } from '../../core/schema.ts'
 

@@ -14,9 +14,9 @@ import {
   FLOOD_FACTOR,
   PATTERNS_MAX,
 } from '../../../protocol/admin/protection/limits.ts'
-import { STAMP_BITS_MAX } from '../../../protocol/core/crypto/admission/limits.ts'
-import { BucketTable } from '../../../protocol/core/rate-limit/bucket-table.ts'
-import { RATE_BUCKETS_MAX } from '../../../protocol/core/rate-limit/request-limits.ts'
+import { STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
+import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
 import { limitedAddress } from '../../core/middleware/client-address.ts'

@@ -14,7 +14,7 @@ import {
   type StoredObject,
   storeOf,
 } from '../../../protocol/admin/recovery/pages.ts'
-import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
+import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { readAtMost } from '../../core/request-body.ts'

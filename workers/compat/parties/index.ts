@@ -3,7 +3,7 @@
 
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
 import { type CompatObjects, refuseIfFull } from '../../core/routes/compat-socket.ts'

@@ -1,7 +1,7 @@
 // The route of the WebTorrent tracker. docs/compat/tracker.md shows its use.
 
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
-import { shardOf } from '../../../protocol/core/names.ts'
+import { shardOf } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
 import { SOCKET } from '../../core/routes/socket.ts'

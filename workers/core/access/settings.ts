@@ -2,7 +2,7 @@
 
 import { TOKEN_AUDIENCE, TOKEN_SECRET_LENGTH_MIN } from '../../../protocol/core/access/access.ts'
 import { ACCESS_LEASE_MS } from '../../../protocol/core/access/lease.ts'
-import { secret, text } from '../../../protocol/core/settings/setting-types.ts'
+import { secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
 
 export const ACCESS_SETTINGS = {
   TOKEN_JWKS_URL: text<string>(

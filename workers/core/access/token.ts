@@ -6,7 +6,7 @@ import {
   accessProblem,
   TOKEN_AUDIENCE as OWN_AUDIENCE,
 } from '../../../protocol/core/access/access.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 import { PublicKeys } from './public-keys.ts'

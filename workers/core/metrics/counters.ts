@@ -1,10 +1,10 @@
 // The counters of this isolate since it started. An edge has many isolates, and each counts only its own requests.
 
-import { BreakerTable } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import { CLASS_CALLS_MIN, OVERLOADED_LATE_SHARE } from '../../../protocol/core/circuit-breaker/limits.ts'
-import { LoadShedder } from '../../../protocol/core/circuit-breaker/load-shedding.ts'
-import { addMetric, type Metrics } from '../../../protocol/core/metrics.ts'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import { CLASS_CALLS_MIN, OVERLOADED_LATE_SHARE } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
+import { LoadShedder } from '../../../protocol/core/edge/circuit-breaker/load-shedding.ts'
+import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
 const CALL_ENDS = ['succeeded', 'refused', 'failed', 'timeout', 'open-object', 'open-class'] as const

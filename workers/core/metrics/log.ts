@@ -1,13 +1,13 @@
 // The log: one line of JSON for each failed or traced request, with a rate limit. It contains no headers, addresses or bodies, only the
 // route's pattern. Text that looks like a key, a pass or an id is removed from errors.
 
-import { FULL, take } from '../../../protocol/core/rate-limit/token-bucket.ts'
+import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import {
   LOG_ID_MAX,
   LOG_LINES_BURST,
   LOG_LINES_PER_SECOND,
   LOG_TEXT_MAX,
-} from '../../../protocol/core/trace/limits.ts'
+} from '../../../protocol/core/edge/trace/limits.ts'
 import { counters } from './counters.ts'
 
 export interface LogLine {

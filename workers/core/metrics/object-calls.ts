@@ -1,11 +1,11 @@
 // Calls from the Worker to Durable Objects. Each call passes the circuit breakers of its class, has a timeout, is counted, and is a span if
 // its request is traced. Handlers do not notice: their bindings do all of this.
 
-import { quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
-import type { ObjectVerdict } from '../../../protocol/core/circuit-breaker/breaker-table.ts'
-import type { CallOutcome } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
-import { BREAKER_OPEN_MS, CALL_TIMEOUT_MS } from '../../../protocol/core/circuit-breaker/limits.ts'
-import { TRACE_HEADER } from '../../../protocol/core/trace/trace-context.ts'
+import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import type { CallOutcome } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { BREAKER_OPEN_MS, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
+import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
 import { within } from '../time-limit.ts'

@@ -1,7 +1,7 @@
 // Counters and histograms in the text format of Prometheus, version 0.0.4. The usual library needs
 // Node's process and event loop, which an isolate does not have.
 
-import { LATENCY_BUCKETS } from '../../../protocol/core/trace/limits.ts'
+import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
 
 /** Labels as Prometheus writes them, such as `method="GET",route="/health"`. They are also the key of the value. */
 export type Labels = string

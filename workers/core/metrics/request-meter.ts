@@ -1,12 +1,12 @@
 // The measurements of one request: its name in metrics, its trace, and its errors.
 
-import { TRACE_SPANS_MAX } from '../../../protocol/core/trace/limits.ts'
-import type { Span } from '../../../protocol/core/trace/otlp.ts'
+import { TRACE_SPANS_MAX } from '../../../protocol/core/edge/trace/limits.ts'
+import type { Span } from '../../../protocol/core/edge/trace/otlp.ts'
 import {
   formatTraceparent,
   newSpanId,
   type TraceContext,
-} from '../../../protocol/core/trace/trace-context.ts'
+} from '../../../protocol/core/edge/trace/trace-context.ts'
 
 export const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 

@@ -1,20 +1,20 @@
 // Chooses the requests that are traced, and sends their spans to the collector, in one request after the answer.
 
-import { FULL, take } from '../../../protocol/core/rate-limit/token-bucket.ts'
+import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
+import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
   TRACE_EXPORT_TIMEOUT_MS,
   TRACE_EXPORTS_MAX,
   TRACED_PER_SECOND,
-} from '../../../protocol/core/trace/limits.ts'
-import { exportRequest, type Span } from '../../../protocol/core/trace/otlp.ts'
+} from '../../../protocol/core/edge/trace/limits.ts'
+import { exportRequest, type Span } from '../../../protocol/core/edge/trace/otlp.ts'
 import {
   newSpanId,
   newTraceId,
   parseTraceparent,
   TRACE_HEADER,
   type TraceContext,
-} from '../../../protocol/core/trace/trace-context.ts'
-import { VERSION } from '../../../protocol/core/version.ts'
+} from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Settings } from '../settings/settings.ts'
 import { counters, type EXPORT_ENDS, isolate } from './counters.ts'
 import { RequestMeter, randomBytes } from './request-meter.ts'

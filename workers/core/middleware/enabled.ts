@@ -1,7 +1,7 @@
 // Refuses what the deployment has not enabled, and names the line that enables it: optional features, and networks other than `default`.
 // Each network has its own objects and limits, so a stranger who could invent names could multiply both.
 
-import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/names.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
 import { refuse, setSocketRefusal } from '../refusal.ts'

@@ -1,10 +1,10 @@
 // Refuses requests before any other work while the isolate is overloaded. Each address may still make the requests
 // that a page needs to load. A refusal here costs two thirds of the cheapest later one.
 
-import { checkPass } from '../../../protocol/core/crypto/admission/pass.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/names.ts'
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import { OverloadLimit } from '../../../protocol/core/rate-limit/overload.ts'
+import { checkPass } from '../../../protocol/core/admission/pass.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { OverloadLimit } from '../../../protocol/core/edge/rate-limit/overload.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { passCheck } from '../admission-context.ts'

@@ -1,19 +1,19 @@
 // Rate limits of this isolate for each address, peer and network. A deployment has many isolates, so exact limits are in the Durable
 // Objects. Cloudflare's own binding counts for a whole data centre.
 
-import { peerIdText } from '../../../protocol/core/peer-id.ts'
-import type { Priority } from '../../../protocol/core/priority-queue.ts'
-import { BucketTable } from '../../../protocol/core/rate-limit/bucket-table.ts'
-import { RATE_BURST_SECONDS } from '../../../protocol/core/rate-limit/gateway-limits.ts'
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
+import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { RATE_BURST_SECONDS } from '../../../protocol/core/edge/rate-limit/gateway-limits.ts'
 import {
   CONNECTIONS_REFILL_SECONDS,
   RATE_BUCKETS_MAX,
   RATE_SHARES,
   REQUEST_REFUSALS_BURST,
   REQUEST_REFUSALS_PER_SECOND,
-} from '../../../protocol/core/rate-limit/request-limits.ts'
-import type { Rate } from '../../../protocol/core/rate-limit/token-bucket.ts'
-import { pressureBits } from '../../../protocol/core/rate-limit/work-factor.ts'
+} from '../../../protocol/core/edge/rate-limit/request-limits.ts'
+import { pressureBits } from '../../../protocol/core/edge/rate-limit/work-factor.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { type EdgeContext, type Env, reportOffence } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'

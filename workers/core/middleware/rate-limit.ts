@@ -1,6 +1,6 @@
 // Limits requests by address, then by network. It is the cheapest check, so it comes before anything is parsed.
 
-import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/names.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext } from '../feature.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { limitedAddress } from './client-address.ts'

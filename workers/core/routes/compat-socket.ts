@@ -1,7 +1,7 @@
 // Passes the socket of another library's client to a Durable Object.
 
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { roomObjectName } from '../../../protocol/core/names.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, Namespace } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 

@@ -1,10 +1,10 @@
 // Reports whether this edge works. For anonymous callers it makes one cached call of the `budget` service, which shows that objects
 // answer and that no quota has run out. With the admin token it also reaches an object of each class, and shows the use of the budgets.
 
-import { bookkeeper } from '../../../protocol/core/bookkeeper.ts'
-import type { BudgetService, BudgetStatus } from '../../../protocol/core/budget/budget.ts'
-import { quotaProblemOf } from '../../../protocol/core/budget/quota.ts'
-import { VERSION } from '../../../protocol/core/version.ts'
+import { VERSION } from '../../../protocol/core/base/version.ts'
+import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
+import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
+import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
 import { anyOf, count, described, json, ms, object, oneOf, only, optional, text } from '../schema.ts'

@@ -1,9 +1,9 @@
 // Returns the measurements of this isolate in the text format of Prometheus. Features add metrics of the requested networks.
 
-import { BREAKER_STATES, HEALTHS } from '../../../protocol/core/circuit-breaker/circuit-breaker.ts'
-import { PRIORITIES } from '../../../protocol/core/priority-queue.ts'
-import { METRICS_NETWORKS_MAX } from '../../../protocol/core/trace/limits.ts'
-import { VERSION } from '../../../protocol/core/version.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { VERSION } from '../../../protocol/core/base/version.ts'
+import { BREAKER_STATES, HEALTHS } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'

@@ -1,8 +1,8 @@
 // Gives a pass to a peer that proves its key, and works for it if the edge asks for work. The body has one exact length
-// (protocol/core/crypto/admission/pass-request.ts), so others are refused before anything is parsed.
+// (protocol/core/admission/pass-request.ts), so others are refused before anything is parsed.
 
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/crypto/admission/pass-issuer.ts'
-import type { AdmissionRefusal } from '../../../protocol/core/crypto/admission/refusals.ts'
+import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import type { AdmissionRefusal } from '../../../protocol/core/admission/refusals.ts'
 import { issuePass } from '../admission.ts'
 import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
@@ -33,7 +33,7 @@ export const passRoutes: Routes = {
     priority: 'high',
     query: { network: networkName },
     body: bytes(
-      'Challenge, stamp, public key and signature, as protocol/core/crypto/admission/README.md lays them out',
+      'Challenge, stamp, public key and signature, as protocol/core/admission/README.md lays them out',
     ),
     answers: { 200: json('Valid for an hour', Pass) },
     errors: {

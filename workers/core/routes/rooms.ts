@@ -1,14 +1,14 @@
 // Opens the socket of a room.
 
-import { roomObjectName } from '../../../protocol/core/names.ts'
-import { GROUP_PREFIX } from '../../../protocol/core/origin.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import {
   GRANT_HEADER,
   JOIN_HEADER,
   NEW_PASS_HEADER,
   REGION_HEADER,
 } from '../../../protocol/core/room/upgrade-headers.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { withOrigin } from '../origin.ts'

@@ -1,8 +1,8 @@
 // Gives a peer the ICE servers of the deployment, and short-lived credentials if there is a TURN server among them.
 
-import type { IceServer, TurnCredentials } from '../../../protocol/core/bootstrap.ts'
-import { TURN_RETRY_MS, TURN_SERVERS_MAX } from '../../../protocol/core/turn/limits.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
+import { TURN_RETRY_MS, TURN_SERVERS_MAX } from '../../../protocol/core/edge/turn/limits.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { regionOf } from '../region.ts'

@@ -1,7 +1,7 @@
 // Parses settings that are more than a number or a word. Each function returns undefined for a value that cannot be used.
 
-import { type IceServer, parseIceServers } from '../../../protocol/core/bootstrap.ts'
-import { isRegion, type Region } from '../../../protocol/core/regions.ts'
+import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
+import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'
 
 const PLACE = String.raw`(?:\[[0-9a-f:.]+\]|[^\s[\]/?#@:]+)(?::(\d{1,5}))?`
 const STUN = new RegExp(`^stuns?:${PLACE}$`, 'i')

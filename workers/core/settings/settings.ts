@@ -1,21 +1,15 @@
 // The settings of the core: name, kind, default, range, and what each does. docs/operations.md shows the same table, and a test compares
 // the two. Durable Objects read the settings that they need themselves, because they start apart from the Worker.
 
-import type { IceServer } from '../../../protocol/core/bootstrap.ts'
-import { BUDGET_SCALE } from '../../../protocol/core/budget/limits.ts'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/circuit-breaker/limits.ts'
-import { optionalSecret, requiredSecret } from '../../../protocol/core/crypto/admission/keys.ts'
-import {
-  FREE_PASSES_PER_HOUR,
-  STAMP_BITS,
-  STAMP_BITS_MAX,
-} from '../../../protocol/core/crypto/admission/limits.ts'
-import { isNetworkName } from '../../../protocol/core/names.ts'
-import { PATH_CENTS_MAX } from '../../../protocol/core/paths/limits.ts'
-import { RATE_CONNECTIONS } from '../../../protocol/core/rate-limit/connection-limit.ts'
-import * as limits from '../../../protocol/core/rate-limit/gateway-limits.ts'
-import { isRegion, REGIONS } from '../../../protocol/core/regions.ts'
-import { ROOM_SETTINGS } from '../../../protocol/core/room/config.ts'
+import { optionalSecret, requiredSecret } from '../../../protocol/core/admission/keys.ts'
+import { FREE_PASSES_PER_HOUR, STAMP_BITS, STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
+import { isNetworkName } from '../../../protocol/core/base/names.ts'
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
+import { RATE_CONNECTIONS } from '../../../protocol/core/edge/rate-limit/connection-limit.ts'
+import * as limits from '../../../protocol/core/edge/rate-limit/gateway-limits.ts'
+import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
   isCountry,
@@ -23,7 +17,7 @@ import {
   parseAllowed,
   parseEdges,
   parseOrigins,
-} from '../../../protocol/core/settings/filter-lists.ts'
+} from '../../../protocol/core/edge/settings/filter-lists.ts'
 import {
   type Given,
   integer,
@@ -33,13 +27,15 @@ import {
   secret,
   text,
   type ValuesOf,
-} from '../../../protocol/core/settings/setting-types.ts'
-import { memoized } from '../../../protocol/core/settings/settings-cache.ts'
+} from '../../../protocol/core/edge/settings/setting-types.ts'
+import { memoized } from '../../../protocol/core/edge/settings/settings-cache.ts'
 import {
   TURN_LIFETIME_MAX_MS,
   TURN_LIFETIME_MIN_MS,
   TURN_LIFETIME_MS,
-} from '../../../protocol/core/turn/limits.ts'
+} from '../../../protocol/core/edge/turn/limits.ts'
+import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
+import { PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
 import { FEATURES } from '../optional-features.ts'
 import {

@@ -2,10 +2,10 @@
 // The Worker opens the socket by its usual route. So the same checks and limits apply, and the
 // objects do not know of tunnels. docs/decisions/0027-http-tunnels.md says why.
 
+import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
-import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/tunnel/limits.ts'
-import { toBase64url } from '../../../protocol/core/wire/base64url.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse, wasRefused } from '../refusal.ts'
@@ -33,7 +33,7 @@ export const tunnelRoutes: Routes = {
   'POST /v1/tunnels': {
     summary: 'Open a socket over HTTP, where WebSockets are blocked',
     access: 'public',
-    description: 'See protocol/core/tunnel/events.ts for the events.',
+    description: 'See protocol/core/edge/tunnel/events.ts for the events.',
     priority: 'high',
     query,
     body: json('The socket to open', TunnelledSocket),

@@ -1,17 +1,17 @@
 // One open tunnel. It is the client of a socket, and exchanges the socket's events with the real client.
 
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
   type TunnelEvent,
-} from '../../../protocol/core/tunnel/events.ts'
+} from '../../../protocol/core/edge/tunnel/events.ts'
 import {
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_HEARTBEAT_MS,
   TUNNELS_HELD_MAX,
-} from '../../../protocol/core/tunnel/limits.ts'
-import { utf8 } from '../../../protocol/core/wire/bytes.ts'
+} from '../../../protocol/core/edge/tunnel/limits.ts'
 import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 
 const NORMAL = 1000

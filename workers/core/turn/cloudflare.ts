@@ -1,8 +1,8 @@
 // Gets credentials from Cloudflare's TURN service with the deployment's key: POST turn/keys/:id/credentials/generate-ice-servers
 // (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). Peers learn no details of failures.
 
-import { type IceServer, parseIceServers } from '../../../protocol/core/bootstrap.ts'
-import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/turn/limits.ts'
+import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
+import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'
 import { readAtMost } from '../request-body.ts'
 
 /** `turn-refused`: the service refused. `turn-unavailable`: it did not answer, or is overloaded. */

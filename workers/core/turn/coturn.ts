@@ -1,7 +1,7 @@
 // Makes credentials that a TURN server can check by itself ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
 // use-auth-secret). The user name has the expiry and a label, and the password is its HMAC-SHA1.
 
-import type { IceServer } from '../../../protocol/core/bootstrap.ts'
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 
 const LABEL = 'waypost/1 turn label' // makes labels in the log of a TURN server useless elsewhere
 const LABEL_BYTES = 8

@@ -1,6 +1,6 @@
 // The part of the ICE servers that callers without a pass may see. GET /v1/turn has the rest.
 
-import type { IceServer } from '../../../protocol/core/bootstrap.ts'
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Settings } from '../settings/settings.ts'
 import { turnProvider } from './provider.ts'

@@ -1,7 +1,11 @@
 // Limits how often a pass gets TURN credentials from this isolate. A client needs them once an hour.
 
-import { FULL, type Rate, take } from '../../../protocol/core/rate-limit/token-bucket.ts'
-import { TURN_ASKERS_MAX, TURN_ASKS_BURST, TURN_ASKS_PER_SECOND } from '../../../protocol/core/turn/limits.ts'
+import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
+import {
+  TURN_ASKERS_MAX,
+  TURN_ASKS_BURST,
+  TURN_ASKS_PER_SECOND,
+} from '../../../protocol/core/edge/turn/limits.ts'
 
 const RATE: Rate = { perSecond: TURN_ASKS_PER_SECOND, burst: TURN_ASKS_BURST }
 

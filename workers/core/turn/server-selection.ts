@@ -1,10 +1,10 @@
 // Ranks the operator's own TURN servers for a peer. The order is always the same for a peer, because open connections continue to use their
 // servers with renewed credentials.
 
-import { TURN_SERVERS_NAMED } from '../../../protocol/core/paths/limits.ts'
-import type { Region } from '../../../protocol/core/regions.ts'
-import { relayScore } from '../../../protocol/core/relay-score.ts'
-import { rendezvousOrder } from '../../../protocol/core/rendezvous-hash.ts'
+import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import type { Region } from '../../../protocol/core/edge/regions.ts'
+import { relayScore } from '../../../protocol/core/failover/relay-score.ts'
+import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
 
 export interface RankedServer {
   readonly host: string

@@ -1,6 +1,6 @@
 // Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
 
-import { type Given, readSettings } from '../../../protocol/core/settings/setting-types.ts'
+import { type Given, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ownerCost } from '../../../protocol/mail/cost.ts'
 import { type VapidSubtle, vapidKey } from '../../../protocol/mail/push/crypto/vapid.ts'
 import { ENDPOINT_LENGTH_MAX, isPushService, PUSH_SETTINGS } from '../../../protocol/mail/push/limits.ts'

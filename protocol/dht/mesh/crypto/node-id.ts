@@ -8,10 +8,10 @@
 // Admission to the edge uses the same proof of work, but with sixteen puzzles. Here, two nonces for each of sixteen puzzles would combine
 // to 65,536 node ids for twice the work. With one puzzle, each id costs the full work. Only the time that it takes varies more.
 //
-// To solve it, pass the result of `nodePuzzle` to `stampSearcher` (protocol/core/crypto/admission/proof-of-work-solver.ts), or to the
+// To solve it, pass the result of `nodePuzzle` to `stampSearcher` (protocol/core/admission/proof-of-work-solver.ts), or to the
 // client's Web Worker.
 
-import { leadingZeros } from '../../../core/crypto/admission/proof-of-work.ts'
+import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 import { NODE, NODE_STAMP } from '../../crypto/labels.ts'
 import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_STAMP_BITS } from '../../limits.ts'

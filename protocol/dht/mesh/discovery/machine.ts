@@ -5,7 +5,7 @@
 // 1. A node is in at most three rooms: its neighbourhood, one as a keeper, and one as a visitor.
 // 2. Each `connect` ends with `linked` or `failed`. The pool of `connections` makes the link, and limits their number.
 
-import type { Machine } from '../../../core/machine-interface.ts'
+import type { Machine } from '../../../core/base/machine-interface.ts'
 import { compareKeys, sharedBits } from '../../shard-name.ts'
 import { type Linked, leastUsefulPeer } from './eviction.ts'
 import {

@@ -5,7 +5,7 @@ import type { Bits } from './types.ts'
 
 const PREFIX = 'waypost/mesh'
 
-/** Applications cannot join rooms with such names (protocol/core/names.ts). */
+/** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
 export function neighbourhoodRoom(bits: Bits): string {
   return bits === '' ? PREFIX : `${PREFIX}/${bits}`
 }

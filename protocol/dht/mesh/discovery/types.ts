@@ -1,6 +1,6 @@
 // Inputs and effects of the discovery machine.
 
-import type { Random } from '../../../core/machine-interface.ts'
+import type { Random } from '../../../core/base/machine-interface.ts'
 
 /** The first bits of node ids, as zeros and ones. They name the room of the nodes with these ids. The empty text names the room of all. */
 export type Bits = string

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
-import { isReservedName, isRoomName } from '../../../../protocol/core/names.ts'
+import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
 import {
   DISCOVERY_KEEPERS,
   DISCOVERY_LONELY_MS,

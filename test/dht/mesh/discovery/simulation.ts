@@ -4,7 +4,7 @@
 import { ConnectionManager } from '../../../../protocol/connections/manager/machine.ts'
 import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
-import { FEATURE_LINKS_MAX } from '../../../../protocol/core/negotiation/limits.ts'
+import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../../protocol/dht/mesh/discovery/types.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'

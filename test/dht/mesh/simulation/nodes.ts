@@ -1,7 +1,7 @@
 // Many mesh nodes that run the client's own code, with simulated links. New nodes connect to others. If a node leaves,
 // its neighbours notice it at once or after a while. Messages take time, and some nodes are liars.
 
-import { DropCounts } from '../../../../protocol/core/drops.ts'
+import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/eviction.ts'
 import { MESH_FRAME } from '../../../../protocol/dht/mesh/frame-types.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'

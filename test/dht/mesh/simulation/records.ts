@@ -1,7 +1,7 @@
 // Records without real signatures, for the simulated mesh. Their bytes have the key, the version, and a mark whether
 // they are genuine. Verifying them takes as long as in a browser.
 
-import { equalBytes } from '../../../../protocol/core/wire/bytes.ts'
+import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import type { Checked } from '../../../../protocol/dht/mesh/types.ts'
 
 /** Time to verify ML-DSA-65 in JavaScript on a laptop. */

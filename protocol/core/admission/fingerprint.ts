@@ -1,0 +1,41 @@
+// A short hash of everything that decides who may open a socket. Sockets outlive a deployment while their object hibernates, so each
+// one is tagged with the fingerprint that admitted it, and is closed when the fingerprint changes (decision 42).
+
+import { sha256 } from '@noble/hashes/sha2.js'
+import { toBase64url } from '../base/base64url.ts'
+import { utf8 } from '../base/bytes.ts'
+import { memoized } from '../edge/settings/settings-cache.ts'
+
+/** Add a setting here if changing it can turn away a client that was admitted before. */
+const ADMISSION_SETTINGS = [
+  'PASS_SECRET',
+  'PASS_SECRET_PREVIOUS',
+  'TOKEN_SECRET',
+  'TOKEN_JWKS_URL',
+  'TOKEN_AUDIENCE',
+  'TOKENS_REVOKED',
+  'ADDRESSES',
+  'COUNTRIES',
+  'ASNS',
+  'ORIGINS',
+  'NETWORKS',
+  'FEATURES',
+  'AGREEMENT_ROOMS',
+  'AGREEMENT_PASSWORD_ROOMS',
+]
+
+let hasAuthorizeHook = false
+
+/** Objects cannot see the `authorize` hook in their environment. They run the same script as the Worker, so they see this call. */
+export function noteAuthorizeHook(): void {
+  hasAuthorizeHook = true
+}
+
+const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string, unknown>>) => {
+  const values = JSON.stringify(ADMISSION_SETTINGS.map((name) => env[name] ?? ''))
+  return toBase64url(sha256(utf8(`waypost/1 admission ${values}`)).subarray(0, 9))
+})
+
+export function admissionFingerprint(env: object): string {
+  return hashOfSettings(env as Record<string, unknown>) + (hasAuthorizeHook ? '+hook' : '')
+}

@@ -1,0 +1,113 @@
+// A pass: the edge's word that a peer has the key of its PeerId. Rooms, mailboxes and the DHT check nothing else.
+//
+//   version 1 ‖ subject 32 ‖ network tag 8 ‖ capabilities 2 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
+//
+// 63 bytes, and so exactly 84 letters of base64url, with one spelling. The expiry is in seconds.
+
+import { toBase64url } from '../base/base64url.ts'
+import { fromBase64url } from '../base/base64url-decoder.ts'
+import { equalBytes, Reader, Writer } from '../base/bytes.ts'
+import { equalMacs } from '../crypto/equal-macs.ts'
+import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
+import { NETWORK_TAG_BYTES, networkTag } from './audience.ts'
+import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
+import type { AdmissionRefusal } from './refusals.ts'
+
+const VERSION = 1
+const CLAIMS_BYTES = 1 + SIZES.hash + NETWORK_TAG_BYTES + 2 + 4
+export const PASS_LETTERS = ((CLAIMS_BYTES + MAC_BYTES) * 8) / 6
+
+/** The rights of a pass, as bits. Numbers are never reused. Unknown bits are ignored. */
+export const CAPABILITY = {
+  rooms: 1,
+  mail: 2,
+  records: 4,
+} as const
+
+/** The network's tag and the capabilities. A room keeps these of a pass, and makes the next one from them. */
+export const GRANT_BYTES = NETWORK_TAG_BYTES + 2
+const GRANT_AT = 1 + SIZES.hash
+
+export const EVERY_CAPABILITY = CAPABILITY.rooms | CAPABILITY.mail | CAPABILITY.records
+
+export interface Pass {
+  /** The PeerId, or the owner's id of a mailbox with a key of its own. */
+  readonly subject: Uint8Array
+  readonly capabilities: number
+  readonly expiresAtMs: number
+}
+
+export interface CheckedPass extends Pass {
+  /** A room or mailbox keeps it, to make the next pass. */
+  readonly grant: Uint8Array
+}
+
+/** Rounds the expiry down to a second. */
+export async function mintPass(
+  hash: Hash,
+  keys: EdgeKeys,
+  network: string,
+  { subject, capabilities, expiresAtMs }: Pass,
+): Promise<string> {
+  const tag = await networkTag(hash, network)
+  const grant = new Writer(GRANT_BYTES).bytes(tag).u16(capabilities).done()
+  return mintGranted(hash, keys, subject, grant, expiresAtMs)
+}
+
+/** Makes a pass from the grant of an earlier one, which was checked. */
+export async function mintGranted(
+  hash: Hash,
+  keys: EdgeKeys,
+  subject: Uint8Array,
+  grant: Uint8Array,
+  expiresAtMs: number,
+): Promise<string> {
+  checkSize(subject, SIZES.hash)
+  checkSize(grant, GRANT_BYTES)
+  const writer = new Writer(CLAIMS_BYTES + MAC_BYTES).u8(VERSION).bytes(subject).bytes(grant)
+  writer.u32(Math.floor(expiresAtMs / 1_000))
+  const claims = writer.done().slice()
+  return toBase64url(writer.bytes(await mac(hash, keys.pass, claims)).done())
+}
+
+export interface PassFor {
+  readonly network: string
+  /** The peer that shows the pass. Left out if only the pass names it. */
+  readonly subject?: Uint8Array | undefined
+}
+
+/** Checks the form, the network, the time, the MAC and the subject, in this order. */
+export async function checkPass(
+  hash: Hash,
+  ring: KeyRing,
+  text: string,
+  { network, subject }: PassFor,
+  nowMs: number,
+): Promise<CheckedPass | AdmissionRefusal> {
+  const parsed = parsePass(text)
+  if (parsed === undefined) return 'malformed'
+  if (!equalBytes(parsed.networkTag, await networkTag(hash, network))) return 'foreign'
+  if (parsed.pass.expiresAtMs <= nowMs) return 'expired'
+  for (const keys of ringOf(ring)) {
+    if (!equalMacs(await mac(hash, keys.pass, parsed.claims), parsed.mac)) continue
+    if (subject !== undefined && !equalBytes(subject, parsed.pass.subject)) return 'wrong-key'
+    return { ...parsed.pass, grant: parsed.claims.slice(GRANT_AT, GRANT_AT + GRANT_BYTES) }
+  }
+  return 'forged'
+}
+
+/** Reads a pass without checking it, as its owner does. */
+export function readPass(text: string): Pass | undefined {
+  return parsePass(text)?.pass
+}
+
+function parsePass(text: string) {
+  const bytes = text.length === PASS_LETTERS ? fromBase64url(text) : undefined
+  if (bytes === undefined) return undefined
+  const reader = new Reader(bytes)
+  if (reader.u8() !== VERSION) return undefined
+  const subject = reader.bytes(SIZES.hash)
+  const networkTag = reader.bytes(NETWORK_TAG_BYTES)
+  const pass: Pass = { subject, capabilities: reader.u16(), expiresAtMs: reader.u32() * 1_000 }
+  return { pass, networkTag, claims: bytes.subarray(0, CLAIMS_BYTES), mac: reader.rest() }
+}

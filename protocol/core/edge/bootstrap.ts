@@ -1,0 +1,101 @@
+// Parts of the answers to GET /v1/bootstrap and GET /v1/turn. The Worker writes them, and clients read them.
+
+import type { RoomConfig } from '../room/server/config.ts'
+import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
+import type { Region } from './regions.ts'
+
+/** An RTCIceServer, without the browser's types. */
+export interface IceServer {
+  readonly urls: string | readonly string[]
+  readonly username?: string
+  readonly credential?: string
+}
+
+export interface Relay {
+  readonly url: string
+  readonly region?: Region
+}
+
+/** What a client needs to choose paths. Prices are in cents per GB. */
+export interface PathInfo {
+  readonly centsMax: number
+  readonly turnCents: number
+  /** A short keyed hash of the caller's address. Absent if the edge does not know the address. */
+  readonly site?: string
+}
+
+export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents: 0 }
+
+/** Given by an edge that learns from direct attempts. */
+export interface AttemptInfo {
+  readonly ticket: string
+  /** Kinds of attempts that have rarely worked for the caller's provider. */
+  readonly hopeless: readonly string[]
+}
+
+/** One of the operator's own TURN servers. A higher score means nearer to the caller. */
+export interface TurnServer {
+  readonly host: string
+  readonly score: number
+  readonly server: IceServer
+}
+
+/** The answer to GET /v1/turn. */
+export interface TurnCredentials {
+  /** All ICE servers, including those of the bootstrap. */
+  readonly iceServers: readonly IceServer[]
+  /** Absent unless there are several to choose from. */
+  readonly turnServers?: readonly TurnServer[]
+  /** By the edge's clock. Null if there is no TURN server. */
+  readonly expiresAtMs: number | null
+  /** The same as a duration, for clients whose clock differs. */
+  readonly lifetimeMs: number | null
+}
+
+export function bootstrapLimits(
+  config: RoomConfig,
+  wire: { messageBytesMax: number; metadataBytesMax: number },
+) {
+  return {
+    ...wire,
+    roomPeersMax: config.peersMax,
+    presenceTimeoutMs: config.presenceTimeoutMs,
+    tokensPerSecond: config.tokens.perSecond,
+    tokensBurst: config.tokens.burst,
+    bytesPerSecond: config.bytes.perSecond,
+    bytesBurst: config.bytes.burst,
+  }
+}
+
+/** Returns undefined unless the value is a list of ICE servers with valid URLs. */
+export function parseIceServers(value: unknown): readonly IceServer[] | undefined {
+  if (!Array.isArray(value)) return undefined
+  return value.every(isIceServer) ? value : undefined
+}
+
+/** Leaves out invalid entries. */
+export function parseTurnServers(value: unknown): readonly TurnServer[] {
+  return (Array.isArray(value) ? value : []).filter(
+    (each) => typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),
+  )
+}
+
+export function parsePathInfo(value: unknown): PathInfo {
+  const { centsMax, turnCents, site } = (value ?? {}) as Record<string, unknown>
+  if (typeof centsMax !== 'number' || typeof turnCents !== 'number') return DEFAULT_PATH_INFO
+  return { centsMax, turnCents, ...(typeof site === 'string' && { site }) }
+}
+
+export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
+  const { ticket, hopeless } = (value ?? {}) as Record<string, unknown>
+  return typeof ticket === 'string' && Array.isArray(hopeless) ? { ticket, hopeless } : undefined
+}
+
+function isIceServer(value: unknown): value is IceServer {
+  if (typeof value !== 'object' || value === null) return false
+  const { urls, username, credential } = value as Record<string, unknown>
+  const list = Array.isArray(urls) ? urls : [urls]
+  const urlsGood =
+    list.length > 0 && list.every((url) => typeof url === 'string' && /^(stuns?|turns?):\S+$/.test(url))
+  return urlsGood && [username, credential].every((text) => text === undefined || typeof text === 'string')
+}

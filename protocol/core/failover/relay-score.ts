@@ -1,0 +1,28 @@
+// Scores a server before a client has measured it.
+
+import { milesBetween, type Region } from '../edge/regions.ts'
+
+/** Unknown figures are undefined. Each counts half of its points. */
+export interface RelayFacts {
+  readonly region?: Region | undefined
+  readonly latencyMs?: number | undefined
+  readonly bandwidthMbps?: number | undefined
+  /** Share of its capacity that is in use, 0 to 1. */
+  readonly load?: number | undefined
+  /** Share of requests that succeeded, 0 to 1. */
+  readonly reliability?: number | undefined
+}
+
+/** A server at this value gets half of the points. */
+const HALF = { latencyMs: 100, bandwidthMbps: 50, miles: 3_000 } as const
+
+/** Returns 0 to 100 points: 40 for latency, 25 for bandwidth, 20 for distance, 10 for load, 5 for reliability. */
+export function relayScore(relay: RelayFacts, client: Region | undefined): number {
+  const { region, latencyMs, bandwidthMbps, load, reliability = 0.5 } = relay
+  const latency = latencyMs === undefined ? 0.5 : HALF.latencyMs / (HALF.latencyMs + latencyMs)
+  const bandwidth = bandwidthMbps === undefined ? 0.5 : bandwidthMbps / (HALF.bandwidthMbps + bandwidthMbps)
+  const isPlaced = client !== undefined && region !== undefined
+  const near = isPlaced ? HALF.miles / (HALF.miles + milesBetween(client, region)) : 0.5
+  const idle = load === undefined ? 0.5 : 1 - Math.min(1, Math.max(0, load))
+  return 40 * latency + 25 * bandwidth + 20 * near + 10 * idle + 5 * reliability
+}

@@ -1,0 +1,50 @@
+// The backup of an identity, as text: its root seed, encrypted with a passphrase.
+//
+//   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ check 4 )
+//
+// The check is a hash of the text. It tells a damaged text from a wrong passphrase, and does not help an attacker to guess.
+
+import { toBase64url } from '../../base/base64url.ts'
+import { fromBase64url } from '../../base/base64url-decoder.ts'
+import { equalBytes } from '../../base/bytes.ts'
+import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
+import { IDENTITY_BACKUP_LABEL } from './labels.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
+import { ROOT_SEED_BYTES } from './root.ts'
+
+const PREFIX = 'waypost-backup-'
+const VERSION_1 = `${PREFIX}1-`
+const CHECK_BYTES = 4
+const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
+
+/** `damaged`: the text was changed. `newer`: a later version made it. */
+export type BackupProblem = 'damaged' | 'newer' | 'wrong-passphrase'
+
+export async function makeBackup(
+  keeping: StorageCrypto,
+  root: Uint8Array,
+  passphrase: string,
+): Promise<string> {
+  checkSize(root, ROOT_SEED_BYTES)
+  const box = await lockBox(keeping, passphrase, IDENTITY_BACKUP_LABEL, root)
+  return VERSION_1 + toBase64url(concat([box, await checkOf(keeping.suite.hash, box)]))
+}
+
+/** Returns the root seed, or the problem. Ignores white space, because mail programs wrap lines. */
+export async function openBackup(
+  keeping: StorageCrypto,
+  text: string,
+  passphrase: string,
+): Promise<Uint8Array | BackupProblem> {
+  const plain = text.replace(/\s+/g, '')
+  if (!plain.startsWith(VERSION_1)) return /^waypost-backup-\d+-/.test(plain) ? 'newer' : 'damaged'
+  const bytes = fromBase64url(plain.slice(VERSION_1.length))
+  if (bytes?.length !== BOX_BYTES + CHECK_BYTES) return 'damaged'
+  const box = bytes.subarray(0, BOX_BYTES)
+  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(keeping.suite.hash, box))) return 'damaged'
+  return (await unlockBox(keeping, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
+}
+
+async function checkOf(hash: Hash, box: Uint8Array): Promise<Uint8Array> {
+  return (await hash.sha256(IDENTITY_BACKUP_LABEL, box)).subarray(0, CHECK_BYTES)
+}

@@ -1,0 +1,92 @@
+// Encrypts the entries that an identity stores on its device. A key is a path such as `outbox/carol/17`.
+//
+//   place  a part for each part of the key, joined by '/':
+//          '0' ‖ 16 digits                                        for a whole number, so that numbers keep their order
+//          '1' ‖ base64url( HMAC( places key; key up to this part )[0..16) )   for any other text
+//   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the place as further data ) 16
+//
+// An entry that is moved to another place does not open. An old entry put back in its own place does: nothing on the
+// device can tell. IVs are random. One key may encrypt 2^32 entries, which is ten a second for thirteen years.
+
+import { toBase64url } from '../../base/base64url.ts'
+import { Reader, utf8, Writer } from '../../base/bytes.ts'
+import { concat, SIZES } from '../../crypto/suite.ts'
+import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from './labels.ts'
+import type { StorageCrypto } from './passphrase-encryption.ts'
+
+export interface EntryEncryption {
+  /** Returns where a key is stored. For a key that ends in '/': what the places of all keys below it begin with. */
+  placeOf(key: string): Promise<string>
+  seal(place: string, entry: Uint8Array): Promise<Uint8Array>
+  /** Returns undefined if the entry was not encrypted for this place. */
+  open(place: string, sealed: Uint8Array): Promise<Uint8Array | undefined>
+}
+
+const PLACE_BYTES = 16
+/** Larger numbers lose digits in JavaScript, so they are texts. */
+const NUMBER = /^(0|[1-9]\d{0,14})$/
+const FOLDERS_REMEMBERED = 1_000
+
+export async function entryEncryption(
+  { subtle, suite }: StorageCrypto,
+  storageKey: Uint8Array,
+): Promise<EntryEncryption> {
+  const { hash, random } = suite
+  const importKey = async (label: Uint8Array, algorithm: object, ...usages: string[]) => {
+    const bytes = await hash.expand(storageKey, label, SIZES.aeadKey)
+    const key = await subtle.importKey('raw', bytes, algorithm, false, usages)
+    bytes.fill(0)
+    return key
+  }
+  const [places, values] = await Promise.all([
+    importKey(STORED_PLACES_LABEL, { name: 'HMAC', hash: 'SHA-256' }, 'sign'),
+    importKey(STORED_VALUES_LABEL, { name: 'AES-GCM' }, 'encrypt', 'decrypt'),
+  ])
+  const algorithm = (iv: Uint8Array, place: string) => {
+    return { name: 'AES-GCM', iv, additionalData: utf8(place), tagLength: SIZES.tag * 8 }
+  }
+
+  const partOf = async (path: string, part: string) => {
+    if (NUMBER.test(part)) return `0${part.padStart(16, '0')}`
+    const mac = new Uint8Array(await subtle.sign('HMAC', places, utf8(path)))
+    return `1${toBase64url(mac.subarray(0, PLACE_BYTES))}`
+  }
+  /** By key up to and with a '/'. Most keys are in few folders. */
+  const folders = new Map<string, Promise<string>>()
+  const folderOf = (folder: string): Promise<string> => {
+    const known = folders.get(folder) ?? placeOf(folder.slice(0, -1)).then((place) => `${place}/`)
+    if (folders.size >= FOLDERS_REMEMBERED) folders.clear()
+    folders.set(folder, known)
+    return known
+  }
+  const placeOf = async (key: string): Promise<string> => {
+    const cut = key.lastIndexOf('/') + 1
+    const folder = cut === 0 ? '' : await folderOf(key.slice(0, cut))
+    return cut === key.length ? folder : folder + (await partOf(key, key.slice(cut)))
+  }
+  return {
+    placeOf,
+    seal: async (place, entry) => {
+      const iv = random(SIZES.nonce)
+      return concat([iv, new Uint8Array(await subtle.encrypt(algorithm(iv, place), values, entry))])
+    },
+    open: (place, sealed) =>
+      subtle
+        .decrypt(algorithm(sealed.subarray(0, SIZES.nonce), place), values, sealed.subarray(SIZES.nonce))
+        .then(
+          (entry) => new Uint8Array(entry),
+          () => undefined,
+        ),
+  }
+}
+
+/** Copies both, so the caller may change its value afterwards. */
+export function encodeEntry(key: string, value: Uint8Array): Uint8Array {
+  const name = utf8(key)
+  return new Writer(2 + name.length + value.length).u16(name.length).bytes(name).bytes(value).done()
+}
+
+export function decodeEntry(entry: Uint8Array): readonly [key: string, value: Uint8Array] {
+  const reader = new Reader(entry)
+  return [reader.text(reader.u16()), reader.rest()]
+}

@@ -1,0 +1,94 @@
+// The stored form of an identity: two secrets, encrypted with a key of the device. If the identity is locked, they are encrypted with a
+// passphrase first. In browsers, scripts cannot read the key of the device.
+//
+//   sealed   iv 12 ‖ AES-256-GCM( secrets 64, or the locked box of them 100 ) 16
+//   secrets  root seed 32 ‖ key of its store 32
+//
+// The cipher is AES-GCM, because WebCrypto has keys for it everywhere that cannot be exported. The id, the name and the lock are
+// authenticated, so a record cannot be opened under another name. The storage key is random and in no backup. So after an identity is
+// forgotten, its stored entries stay unreadable, even with a backup.
+
+import { utf8 } from '../../base/bytes.ts'
+import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
+import { concat, SIZES } from '../../crypto/suite.ts'
+import { KEPT_IDENTITY_LABEL } from './labels.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
+import { ROOT_SEED_BYTES } from './root.ts'
+
+export interface Secrets {
+  readonly root: Uint8Array
+  readonly store: Uint8Array
+}
+
+/** The public part of a stored identity. */
+export interface IdentityMetadata {
+  readonly name: string
+  /** The 32 bytes of its PeerId. */
+  readonly id: Uint8Array
+  readonly locked: boolean
+}
+
+const STORE_KEY_BYTES = 32
+const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES
+
+export function newSecrets(random: (length: number) => Uint8Array, root = random(ROOT_SEED_BYTES)): Secrets {
+  return { root, store: random(STORE_KEY_BYTES) }
+}
+
+export function sealedBytes(locked: boolean): number {
+  return SIZES.nonce + SECRETS_BYTES + (locked ? LOCKED_OVERHEAD_BYTES : 0) + SIZES.tag
+}
+
+/** Needs a passphrase if `about.locked` is true. */
+export async function sealSecrets(
+  keeping: StorageCrypto,
+  deviceKey: SubtleKey,
+  about: IdentityMetadata,
+  secrets: Secrets,
+  passphrase: string | undefined,
+): Promise<Uint8Array> {
+  const bound = boundTo(about)
+  const plain = concat([secrets.root, secrets.store])
+  const inner = passphrase === undefined ? plain : await lockBox(keeping, passphrase, bound, plain)
+  const iv = keeping.suite.random(SIZES.nonce)
+  const sealed = await keeping.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
+  inner.fill(0)
+  plain.fill(0)
+  return concat([iv, new Uint8Array(sealed)])
+}
+
+export type OpenProblem = 'damaged' | 'locked' | 'wrong-passphrase'
+
+export async function openSecrets(
+  keeping: StorageCrypto,
+  deviceKey: SubtleKey,
+  about: IdentityMetadata,
+  sealed: Uint8Array,
+  passphrase: string | undefined,
+): Promise<Secrets | OpenProblem> {
+  if (sealed.length !== sealedBytes(about.locked)) return 'damaged'
+  const bound = boundTo(about)
+  const how = gcm(sealed.subarray(0, SIZES.nonce), bound)
+  const inner = await keeping.subtle.decrypt(how, deviceKey, sealed.subarray(SIZES.nonce)).then(
+    (bytes) => new Uint8Array(bytes),
+    () => undefined,
+  )
+  if (inner === undefined) return 'damaged'
+  if (about.locked && passphrase === undefined) return 'locked'
+  // The identity has no lock. The caller should know that.
+  if (!about.locked && passphrase !== undefined) return 'wrong-passphrase'
+  const plain = passphrase === undefined ? inner : await unlockBox(keeping, passphrase, bound, inner)
+  if (plain === undefined) return 'wrong-passphrase'
+  const secrets = { root: plain.slice(0, ROOT_SEED_BYTES), store: plain.slice(ROOT_SEED_BYTES) }
+  inner.fill(0)
+  plain.fill(0)
+  return secrets
+}
+
+function boundTo({ name, id, locked }: IdentityMetadata): Uint8Array {
+  return concat([KEPT_IDENTITY_LABEL, Uint8Array.of(0, locked ? 1 : 0), id, utf8(name)])
+}
+
+function gcm(iv: Uint8Array, additionalData: Uint8Array) {
+  return { name: 'AES-GCM', iv, additionalData, tagLength: SIZES.tag * 8 }
+}

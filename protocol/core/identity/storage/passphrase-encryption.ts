@@ -1,0 +1,51 @@
+// Encrypts a secret with a passphrase, for backups and locked identities.
+//
+// Each secret has its own salt and key, so the nonce can be zero. The number of rounds is stored
+// with it, so it can rise later. A changed number gives another key.
+
+import { Reader, Writer } from '../../base/bytes.ts'
+import { passphraseKey } from '../../crypto/passphrase-key.ts'
+import type { Subtle } from '../../crypto/subtle-crypto.ts'
+import { SIZES, type Suite } from '../../crypto/suite.ts'
+import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from './limits.ts'
+
+export interface StorageCrypto {
+  readonly subtle: Subtle
+  readonly suite: Suite
+}
+
+const SALT_BYTES = 16
+
+/** rounds 4 ‖ salt 16 ‖ ciphertext ‖ tag 16 */
+export const LOCKED_OVERHEAD_BYTES = 4 + SALT_BYTES + SIZES.tag
+
+const NONCE = new Uint8Array(SIZES.nonce)
+
+export async function lockBox(
+  { subtle, suite }: StorageCrypto,
+  passphrase: string,
+  about: Uint8Array,
+  secret: Uint8Array,
+  rounds = PASSPHRASE_ROUNDS,
+): Promise<Uint8Array> {
+  const salt = suite.random(SALT_BYTES)
+  const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
+  const sealed = await key.seal(NONCE, about, secret)
+  return new Writer(LOCKED_OVERHEAD_BYTES + secret.length).u32(rounds).bytes(salt).bytes(sealed).done()
+}
+
+/** Returns undefined if the passphrase is wrong, or the box is damaged. */
+export async function unlockBox(
+  { subtle, suite }: StorageCrypto,
+  passphrase: string,
+  about: Uint8Array,
+  box: Uint8Array,
+): Promise<Uint8Array | undefined> {
+  if (box.length < LOCKED_OVERHEAD_BYTES) return undefined
+  const reader = new Reader(box)
+  const rounds = reader.u32()
+  const salt = reader.bytes(SALT_BYTES)
+  if (rounds < 1 || rounds > PASSPHRASE_ROUNDS_MAX) return undefined
+  const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
+  return key.open(NONCE, about, reader.rest())
+}

@@ -1,0 +1,331 @@
+// A client in a room: joins, reconnects, and knows the other members. README.md shows its states.
+// The socket itself is kept by protocol/core/reconnecting-socket/.
+//
+// Invariants
+// 1. `arrived` and `departed` alternate for each tab, even while sockets break.
+// 2. Nothing is sent on a socket before its welcome and whole roster came.
+// 3. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the machine cannot spin.
+
+import { equalBytes, WireError } from '../../base/bytes.ts'
+import type { Machine } from '../../base/machine-interface.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
+import { ReconnectingSocket, type SocketState } from '../../reconnecting-socket/reconnecting-socket.ts'
+import { framesOf } from '../../wire/batch.ts'
+import { encode, relayInPlace, tryDecode } from '../../wire/codec.ts'
+import { CLOSE_CODE_BASE, REFUSAL, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import type { Frame, JoinFrame, LeftFrame, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
+import { knowsAllDeparted } from '../departures.ts'
+import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
+import { RETRY_AFTER_MAX_MS } from './limits.ts'
+import { Roster, type RosterChange } from './roster.ts'
+import { SendQueue } from './send-queue.ts'
+import type { EndReason, RoomClientConfig, RoomClientEffect, RoomClientInput } from './types.ts'
+
+/**
+ * What we send this soon after a message from the room is usually an acknowledgement, which gets no answer. The socket has just proved to
+ * be alive, so we do not follow it with an early ping, which would double the cost of receiving.
+ */
+const REPLY_MS = 100
+
+export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
+  readonly roster = new Roster()
+  readonly outgoing = new SendQueue()
+  readonly #config: RoomClientConfig
+  readonly #socket: ReconnectingSocket
+  #metadata: Uint8Array
+  /** The metadata in our last join. It may have changed since. */
+  #joinedMetadata: Uint8Array
+  #lastWelcome: WelcomeFrame | undefined
+  #hasConnected = false
+  #hasJoined = false
+  /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
+  #awayUntilMs = Number.NEGATIVE_INFINITY
+  #heardAtMs = Number.NEGATIVE_INFINITY
+  /** The room's count of departures, up to the last one that we saw. */
+  #departures: number | undefined
+  #unreported = 0
+  #effects: RoomClientEffect[] = []
+
+  constructor(config: RoomClientConfig) {
+    this.#config = config
+    this.#metadata = config.metadata
+    this.#joinedMetadata = config.metadata
+    this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
+      do: (effect) => this.#emit(effect),
+      connect: (socket, pass) => this.#connect(socket, pass),
+      replacePing: (socket) => this.#sweep(socket),
+      wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
+      interrupted: (nowMs) => this.#interrupted(nowMs),
+      ended: (reason) => this.#ended(reason),
+    })
+  }
+
+  get state(): SocketState {
+    return this.#socket.state
+  }
+
+  /** Our address in the room. Undefined while the client is not in the room. */
+  get address(): number | undefined {
+    return this.state === 'joined' ? this.#lastWelcome?.address : undefined
+  }
+
+  canReach(connectionId: string): boolean {
+    const member = this.roster.of(connectionId)
+    return this.state === 'joined' && member?.attendance === 'present'
+  }
+
+  get wakeAtMs(): number | undefined {
+    if (this.state === 'ended') return undefined
+    const times: (number | undefined)[] = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
+    if (this.state === 'joined') times.push(this.outgoing.wakeAtMs())
+    const next = Math.min(...times.filter((time) => time !== undefined))
+    return next === Number.POSITIVE_INFINITY ? undefined : next
+  }
+
+  receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
+    this.#effects = []
+    if (this.state !== 'ended') this.#receive(input, nowMs)
+    return this.#effects
+  }
+
+  #receive(input: RoomClientInput, nowMs: number): void {
+    switch (input.kind) {
+      case 'socketMessage':
+        return this.#message(input.socket, input.bytes, nowMs)
+      case 'relay':
+      case 'signal': {
+        const { kind, to, payload } = input
+        const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
+        if (address === undefined) return this.#emit({ kind: 'drop', reason: 'no-such-member' })
+        if (kind === 'relay') return this.outgoing.push(relayInPlace(address, payload))
+        return this.outgoing.push(encode({ kind, address, payload }), true)
+      }
+      case 'broadcast':
+        return this.outgoing.push(encode({ kind: 'broadcast', address: input.token, payload: input.payload }))
+      case 'describe':
+        this.#metadata = input.metadata
+        if (this.state === 'joined')
+          this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
+        return
+      case 'linked':
+        return this.#changed(this.roster.setLinked(input.connectionId, input.isLinked, nowMs))
+      case 'forget':
+        return this.#changed(this.roster.forget(input.connectionId))
+      case 'pageHidden':
+        return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
+      case 'endOfTurn':
+        return this.#flush(nowMs)
+      case 'wake':
+        return this.#wake(nowMs)
+      case 'leave':
+        this.#flush(nowMs) // Sends what was given in the same microtask.
+        this.#socket.close()
+        return this.#ended('left')
+      default:
+        return this.#socket.receive(input, nowMs)
+    }
+  }
+
+  #connect(socket: number, pass: string): void {
+    const { peer, sessionSecret: session } = this.#config
+    const metadata = this.#metadata
+    this.#hasConnected = true
+    this.#unreported = 0
+    this.#joinedMetadata = metadata
+    this.#lastWelcome = undefined
+    // The host may add a hello.
+    const hello = new Uint8Array()
+    const join: JoinFrame = { kind: 'join', version: WIRE_VERSION, peer, session, hello, metadata }
+    this.#emit({ kind: 'openSocket', socket, join, pass })
+  }
+
+  #interrupted(nowMs: number): void {
+    // The socket may also have broken in the middle of a roster.
+    this.roster.socketLost(nowMs)
+    if (this.#hasJoined) this.#awayUntilMs = Number.POSITIVE_INFINITY
+    // The others may have seen us join on a socket whose welcome never came. No room's count is near 0, so this reports a visitor.
+    else if (this.#hasConnected) this.#departures = 0
+    this.outgoing.socketGone()
+  }
+
+  #wake(nowMs: number): void {
+    for (const change of this.roster.departOverdue(nowMs)) this.#emit(change)
+    this.#socket.wake(nowMs)
+    this.#flush(nowMs)
+  }
+
+  /**
+   * A room has no timers, so its members ask it to remove those who have gone silent. The request replaces a ping and therefore adds
+   * nothing to the bill. Like a ping, it bypasses the queue, which leaves a share of the rate limit unused.
+   */
+  #sweep(socket: number): boolean {
+    const others = this.roster.present
+    if (others === 0 || this.#config.random() * (others + 1) > SWEEPERS) return false
+    this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
+    return true
+  }
+
+  #ended(reason: EndReason): void {
+    this.#changed(
+      this.roster.departAll(reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left'),
+    )
+    this.#emit({ kind: 'ended', reason })
+  }
+
+  #message(socket: number, bytes: Uint8Array, nowMs: number): void {
+    if (!this.#socket.hears(socket)) return
+    this.#heardAtMs = nowMs
+    let frames: readonly Uint8Array[]
+    try {
+      frames = framesOf(bytes)
+    } catch (error) {
+      if (!(error instanceof WireError)) throw error
+      return this.#emit({ kind: 'drop', reason: 'malformed' })
+    }
+    for (const each of frames) {
+      if (this.state === 'ended') return
+      this.#unreported += each.length
+      const frame = tryDecode(each)
+      if (frame === undefined) this.#emit({ kind: 'drop', reason: 'malformed' })
+      else this.#frame(frame, nowMs)
+    }
+    if (this.#unreported >= READ_REPORT_BYTES && this.state === 'joined') {
+      this.#sendUrgently({ kind: 'drained', bytes: this.#unreported })
+      this.#unreported = 0
+    }
+    this.#flush(nowMs)
+  }
+
+  #frame(frame: Frame, nowMs: number): void {
+    switch (frame.kind) {
+      case 'welcome':
+        return this.#welcome(frame)
+      case 'roster':
+        for (const member of frame.members) this.#memberSeen(member, nowMs)
+        if (frame.last) this.#entered(nowMs)
+        return
+      case 'joined':
+        return this.#memberSeen(frame.member, nowMs, frame.hello)
+      case 'left':
+        if (this.#departures !== undefined) this.#departures++
+        return this.#changed(this.#left(frame, nowMs))
+      case 'metadata':
+        return this.#changed(this.roster.describe(frame.address, frame.metadata))
+      case 'relay':
+      case 'signal':
+      case 'broadcast': {
+        const from = this.roster.at(frame.address)
+        if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
+        return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
+      }
+      case 'sweep':
+        return // The answer to ours.
+      case 'accepted':
+        return this.#emit(frame)
+      case 'undeliverable': {
+        // Links repeat their own frames, and the roster shows whether the member is gone.
+        const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
+        return member && this.#emit({ kind: 'skipped', member: member.connectionId })
+      }
+      case 'access':
+        return this.#changed(this.roster.setAccess(frame))
+      case 'pass':
+        return this.#emit({ kind: 'passRenewed', pass: frame.pass })
+      case 'refusal':
+        if (frame.code === 'rate-limited') this.#pause(frame.retryAfterMs, nowMs)
+        if (frame.code === 'blacklisted') this.#banned(frame.retryAfterMs, nowMs)
+        return // Other fatal refusals come again as close codes.
+      default:
+        return this.#emit({ kind: 'drop', reason: 'unexpected' })
+    }
+  }
+
+  /** A ban ends the room and its links at once. The socket's close event can come seconds after this frame. */
+  #banned(retryAfterMs: number, nowMs: number): void {
+    this.#emit({ kind: 'blocked', retryAfterMs })
+    const { socket } = this.#socket
+    const code = CLOSE_CODE_BASE + REFUSAL.blacklisted
+    if (socket !== undefined) this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
+  }
+
+  #left({ address, reason }: LeftFrame, nowMs: number): readonly RosterChange[] {
+    if (reason === 'closed') return this.roster.leave(address, 'left')
+    if (reason === 'revoked') return this.roster.leave(address, 'revoked')
+    if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
+    // The room notices a silent member later than the member notices the silence. Both should end the grace period at the same time.
+    const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
+    const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
+    return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)
+  }
+
+  #welcome(welcome: WelcomeFrame): void {
+    if (this.state !== 'connecting') return this.#emit({ kind: 'drop', reason: 'unexpected' })
+    this.#lastWelcome = welcome
+    this.outgoing.allow(
+      { perSecond: welcome.tokensPerSecond, burst: welcome.tokensBurst },
+      { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
+    )
+  }
+
+  #entered(nowMs: number): void {
+    if (this.state !== 'connecting' || this.#lastWelcome === undefined) return
+    this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
+    this.roster.rosterComplete(nowMs)
+    if (this.#hasJoined) this.#awayUntilMs = nowMs + RECONNECT_GRACE_MS
+    this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
+    this.#hasJoined = true
+    const known = [this.#config, ...this.roster.members()]
+    const { departures } = this.#lastWelcome
+    if (!knowsAllDeparted(this.#lastWelcome, this.#departures ?? departures, known))
+      this.#emit({ kind: 'missedVisitor' })
+    this.#departures = departures
+    if (this.#joinedMetadata !== this.#metadata)
+      this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+    this.#flush(nowMs)
+  }
+
+  /** Ignores our own entry. */
+  #memberSeen(member: RosterMember, nowMs: number, hello?: Uint8Array): void {
+    if (equalBytes(member.session, this.#config.session)) return
+    for (const change of this.roster.see(member)) {
+      if (change.kind === 'arrived') change.member.cameWhileAway = nowMs < this.#awayUntilMs
+      this.#emit(change.kind === 'arrived' && hello?.length ? { ...change, hello } : change)
+    }
+  }
+
+  #changed(changes: readonly RosterChange[]): void {
+    for (const change of changes) this.#emit(change)
+  }
+
+  #sendUrgently(frame: Frame): void {
+    this.outgoing.push(encode(frame), true)
+  }
+
+  #pause(retryAfterMs: number, nowMs: number): void {
+    this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
+    // The dropped message may have held our metadata or a broadcast.
+    if (this.#joinedMetadata !== this.#metadata)
+      this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+    this.#emit({ kind: 'throttled' })
+  }
+
+  #flush(nowMs: number): void {
+    const { socket } = this.#socket
+    if (socket === undefined) return
+    const isSending = (this.outgoing.wakeAtMs() ?? Number.POSITIVE_INFINITY) <= nowMs
+    // A sweep that shares a message with other frames is free.
+    if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
+      this.#sendUrgently({ kind: 'sweep' })
+      this.#socket.pinged(nowMs)
+    }
+    for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
+      this.#emit({ kind: 'sendMessage', socket, message })
+      if (nowMs - this.#heardAtMs > REPLY_MS) this.#socket.sent(nowMs)
+    }
+  }
+
+  #emit(effect: RoomClientEffect): void {
+    this.#effects.push(effect)
+  }
+}

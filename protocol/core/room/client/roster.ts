@@ -1,0 +1,230 @@
+// The members of a room as this client knows them. This is the only place that decides when a member is gone, and the grace period of a
+// reconnect is its only deadline.
+//
+// A member is `present` while the edge shows it to us. Otherwise it is missing, in one of two ways:
+//
+// - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
+// - `absent`: the edge has told us that the member lost its socket, or has sent a roster without it.
+//
+// A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
+// `absent` member, because a member without a socket cannot renew its access.
+
+import { toBase64url } from '../../base/base64url.ts'
+import { equalBytes } from '../../base/bytes.ts'
+import { WaypostError } from '../../base/errors.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
+import { DENIED } from '../../wire/frame-registry.ts'
+import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
+
+/** The application's statement about a member of a closed edge. */
+export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
+  readonly userId?: string
+  readonly claims?: Record<string, unknown>
+}
+
+export interface KnownMember {
+  readonly id: PeerId
+  /** Identifies the tab: its session as text. */
+  readonly connectionId: string
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+  address: number
+  metadata: Uint8Array
+  access?: MemberAccess | undefined
+  attendance: 'present' | 'unconfirmed' | 'absent'
+  /** When the grace period ends. It has no meaning while the member is present. */
+  graceUntilMs: number
+  /** True while our direct link to the member is alive. */
+  isLinked: boolean
+  /** True if the member may have joined while we were cut off. */
+  cameWhileAway?: boolean
+}
+
+/** `left`: the member or we left on purpose. `timeout`: it did not come back. `revoked`: it or we lost access. */
+export type Departure = 'left' | 'timeout' | 'revoked'
+
+export type RosterChange =
+  | { readonly kind: 'arrived'; readonly member: KnownMember }
+  | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
+  | { readonly kind: 'described'; readonly member: KnownMember }
+  /** The member has a new socket, or we have. It may have another address now. */
+  | { readonly kind: 'returned'; readonly member: KnownMember }
+  /** The member lost its socket, or its direct link came up or went down. */
+  | { readonly kind: 'reachChanged'; readonly member: KnownMember }
+
+/** `right` is a bit of `DENIED`. */
+export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
+  return ((access?.denied ?? 0) & right) !== 0
+}
+
+const NEVER = Number.POSITIVE_INFINITY
+
+function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
+  const isKeptByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)
+  return attendance === 'present' || isKeptByLink ? NEVER : graceUntilMs
+}
+
+export class Roster {
+  /** By connection id, with our own. An entry comes before its member. */
+  readonly access = new Map<string, MemberAccess>()
+  readonly #byConnection = new Map<string, KnownMember>()
+  readonly #byAddress = new Map<number, KnownMember>()
+
+  get size(): number {
+    return this.#byConnection.size
+  }
+
+  members(): Iterable<KnownMember> {
+    return this.#byConnection.values()
+  }
+
+  of(connectionId: string): KnownMember | undefined {
+    return this.#byConnection.get(connectionId)
+  }
+
+  at(address: number): KnownMember | undefined {
+    return this.#byAddress.get(address)
+  }
+
+  /** Number of members that can be reached now. */
+  get present(): number {
+    return this.#byAddress.size
+  }
+
+  see(entry: RosterMember): RosterChange[] {
+    const connectionId = toBase64url(entry.session)
+    const known = this.#byConnection.get(connectionId)
+    // Two peers with the same session exist only if the edge lies.
+    if (known !== undefined) return equalBytes(known.peer, entry.peer) ? this.#seeAgain(known, entry) : []
+    // Copies, because the entry is a view of the whole message.
+    const member: KnownMember = {
+      id: peerIdText(entry.peer),
+      connectionId,
+      peer: entry.peer.slice(),
+      session: entry.session.slice(),
+      address: entry.address,
+      metadata: entry.metadata.slice(),
+      access: this.access.get(connectionId),
+      attendance: 'present',
+      graceUntilMs: 0,
+      isLinked: false,
+    }
+    const changes = this.leave(entry.address, 'timeout') // Another member had this address before.
+    this.#byConnection.set(connectionId, member)
+    this.#byAddress.set(member.address, member)
+    return [...changes, { kind: 'arrived', member }]
+  }
+
+  #seeAgain(known: KnownMember, entry: RosterMember): RosterChange[] {
+    this.#vacate(known)
+    const changes = this.leave(entry.address, 'timeout')
+    known.address = entry.address
+    known.attendance = 'present'
+    this.#byAddress.set(known.address, known)
+    return [...changes, { kind: 'returned', member: known }, ...this.describe(known.address, entry.metadata)]
+  }
+
+  leave(address: number, departure: Departure): RosterChange[] {
+    const member = this.#byAddress.get(address)
+    return member === undefined ? [] : [this.#depart(member, departure)]
+  }
+
+  /** The member lost its socket, and may come back until then. */
+  miss(address: number, untilMs: number): RosterChange[] {
+    const member = this.#byAddress.get(address)
+    if (member === undefined) return []
+    this.#vacate(member)
+    member.attendance = 'absent'
+    member.graceUntilMs = untilMs
+    return [{ kind: 'reachChanged', member }]
+  }
+
+  /** If only the direct link kept the member, its grace period starts when that link goes down. */
+  setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
+    const member = this.of(connectionId)
+    if (member === undefined || member.isLinked === isLinked) return []
+    if (deadlineOf(member) === NEVER) member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
+    member.isLinked = isLinked
+    return [{ kind: 'reachChanged', member }]
+  }
+
+  forget(connectionId: string): RosterChange[] {
+    const member = this.of(connectionId)
+    return member === undefined || member.attendance === 'present' ? [] : [this.#depart(member, 'left')]
+  }
+
+  describe(address: number, metadata: Uint8Array): RosterChange[] {
+    const member = this.#byAddress.get(address)
+    if (member === undefined || equalBytes(member.metadata, metadata)) return []
+    member.metadata = metadata.slice()
+    return [{ kind: 'described', member }]
+  }
+
+  /** Throws if our tab lacks a right. The other members would drop its messages silently. */
+  requireRight({ connectionId }: Pick<KnownMember, 'connectionId'>, right: keyof typeof DENIED): void {
+    if (lacks({ access: this.access.get(connectionId) }, DENIED[right]))
+      throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
+  }
+
+  setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
+    const connectionId = toBase64url(session)
+    const member = this.of(connectionId)
+    const isSame = member?.access?.user === user && member.access.denied === denied
+    try {
+      this.access.set(connectionId, { ...JSON.parse(user), denied, user })
+    } catch {
+      return [] // The edge sent invalid JSON.
+    }
+    if (member === undefined) return []
+    member.access = this.access.get(connectionId)
+    return isSame ? [] : [{ kind: 'described', member }]
+  }
+
+  /** Our socket is lost. Members depart unless a roster shows them again within the grace period. */
+  socketLost(nowMs: number): void {
+    this.#byAddress.clear()
+    this.#startGrace('present', 'unconfirmed', nowMs)
+  }
+
+  /** A new roster is complete. Members that are not in it may be reconnecting as we were, so their grace period starts now. */
+  rosterComplete(nowMs: number): void {
+    this.#startGrace('unconfirmed', 'absent', nowMs)
+  }
+
+  #startGrace(from: KnownMember['attendance'], to: KnownMember['attendance'], nowMs: number): void {
+    for (const member of this.members()) {
+      if (member.attendance !== from) continue
+      member.attendance = to
+      member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
+    }
+  }
+
+  departOverdue(nowMs: number): RosterChange[] {
+    const overdue = [...this.members()].filter((member) => deadlineOf(member) <= nowMs)
+    return overdue.map((member) => this.#depart(member, 'timeout'))
+  }
+
+  departAll(departure: Departure): RosterChange[] {
+    return [...this.members()].map((member) => this.#depart(member, departure))
+  }
+
+  /** Infinity if no member is in its grace period. */
+  nextOverdueMs(): number {
+    let next = NEVER
+    if (this.present < this.size)
+      for (const member of this.members()) next = Math.min(next, deadlineOf(member))
+    return next
+  }
+
+  #depart(member: KnownMember, departure: Departure): RosterChange {
+    this.#byConnection.delete(member.connectionId)
+    this.access.delete(member.connectionId)
+    this.#vacate(member)
+    return { kind: 'departed', member, departure }
+  }
+
+  #vacate(member: KnownMember): void {
+    if (this.#byAddress.get(member.address) === member) this.#byAddress.delete(member.address)
+  }
+}

@@ -1,0 +1,187 @@
+// Frames that wait to be sent to a room. The queue combines them into messages, sends urgent ones first, and keeps to the room's rate
+// limits. So a room does not refuse them, unless the network delivers several seconds of messages at once.
+
+import { Queue } from '../../base/queue.ts'
+import { FULL, type Rate, take } from '../../base/token-bucket.ts'
+import { MIB } from '../../base/units.ts'
+import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
+import { messagesOf } from '../../wire/batch.ts'
+import { FRAME } from '../../wire/frame-registry.ts'
+import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../wire/limits.ts'
+import { TOKEN_COST } from '../server/limits.ts'
+
+/** Above this, relayed frames are dropped. Links send them again. */
+const WAITING_BYTES_MAX = 16 * MIB
+/** The part of the room's rate that is used. Clocks differ a little, and a refusal costs more than waiting. */
+const RATE_SHARE = 0.9
+/** The part of the room's burst that is used. After a delay in the network, messages of a second arrive at once. */
+const BURST_SHARE = 0.5
+/** The cost of a full message of relayed frames. A message costs more only if a single frame does. */
+const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
+
+interface Waiting {
+  readonly frame: Uint8Array
+  /** The room sends it to all members, and charges for each. */
+  readonly fansOut: boolean
+}
+
+interface Part {
+  readonly frames: Uint8Array[]
+  /** The queue of each frame. The frames are the first ones of their queues. */
+  readonly from: Queue<Waiting>[]
+  bytes: number
+  price: number
+}
+
+export class SendQueue {
+  readonly #urgent = new Queue<Waiting>()
+  readonly #relayed = new Queue<Waiting>()
+  #bytes = 0
+  #relayedCost = 0
+  #tokens: Rate = { perSecond: 1, burst: 1 }
+  #bytesRate: Rate = { perSecond: 1, burst: 1 }
+  #tokensPaidUntilMs = FULL
+  #bytesPaidUntilMs = FULL
+  #notBeforeMs = 0
+
+  get waitingBytes(): number {
+    return this.#bytes
+  }
+
+  /** Sets the rate limits of the room's welcome. Tokens that earlier sockets used still count, because the room may remember them. */
+  allow(tokens: Rate, bytes: Rate): void {
+    this.#tokens = prudent(tokens)
+    this.#bytesRate = prudent(bytes)
+  }
+
+  push(frame: Uint8Array, urgent = false): void {
+    const type = frame[0]
+    const broadcast = type === FRAME.broadcast
+    const fansOut = broadcast || type === FRAME.metadata
+    const waiting = { frame, fansOut }
+    if (urgent) {
+      if (fansOut) this.#replaceUrgent(type)
+      this.#urgent.push(waiting)
+    } else if (broadcast || this.#relayedCost <= WAITING_BYTES_MAX) {
+      this.#relayed.push(waiting)
+      this.#relayedCost += costOf(waiting)
+    } else return
+    this.#bytes += frame.length
+  }
+
+  /** The room refused a message as `rate-limited`. */
+  holdUntil(ms: number): void {
+    this.#notBeforeMs = Math.max(this.#notBeforeMs, ms)
+  }
+
+  /** Drops all frames, because they were meant for the lost socket. Their senders repeat what is not acknowledged. */
+  socketGone(): void {
+    this.#urgent.clear()
+    this.#relayed.clear()
+    this.#relayedCost = 0
+    this.#bytes = 0
+  }
+
+  /** Returns the messages that can be sent now. */
+  take(members: number, nowMs: number): Uint8Array[] {
+    const messages: Uint8Array[] = []
+    while (this.#ready && nowMs >= this.#notBeforeMs) {
+      const part = this.#nextPart(members, nowMs)
+      const tokens = take(this.#tokensPaidUntilMs, this.#tokens, part.price, nowMs)
+      const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.bytes, nowMs)
+      if (!tokens.ok || !room.ok) {
+        const waitMs = Math.max(tokens.ok ? 0 : tokens.retryAfterMs, room.ok ? 0 : room.retryAfterMs)
+        this.#notBeforeMs = nowMs + Math.max(1, waitMs)
+        break
+      }
+      this.#tokensPaidUntilMs = tokens.paidUntilMs
+      this.#bytesPaidUntilMs = room.paidUntilMs
+      this.#remove(part)
+      messages.push(...messagesOf(part.frames))
+    }
+    return messages
+  }
+
+  wakeAtMs(): number | undefined {
+    return this.#ready ? this.#notBeforeMs : undefined
+  }
+
+  /** True if frames wait only for the rate limit. */
+  get #ready(): boolean {
+    return this.#urgent.length + this.#relayed.length > 0
+  }
+
+  /** Returns the frames of the next message. If it has urgent frames, others are added only if the rate limit allows them now. */
+  #nextPart(members: number, nowMs: number): Part {
+    const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
+    for (const waiting of this.#urgent) {
+      if (!this.#add(part, waiting, this.#urgent, members)) return part
+    }
+    const alongAtMs = part.frames.length > 0 ? nowMs : undefined
+    for (const waiting of this.#relayed)
+      if (!this.#add(part, waiting, this.#relayed, members, alongAtMs)) break
+    return part
+  }
+
+  /** Returns false if the frame does not fit into the message, or costs too much. */
+  #add(
+    part: Part,
+    waiting: Waiting,
+    from: Queue<Waiting>,
+    members: number,
+    affordableAtMs?: number,
+  ): boolean {
+    const { frame, fansOut } = waiting
+    const alone = part.frames.length === 0
+    const bytes = part.bytes + 2 + frame.length
+    const extra = fansOut
+      ? TOKEN_COST.delivery * members
+      : frame[0] === FRAME.passWanted
+        ? TOKEN_COST.pass
+        : 0
+    const price = part.price + (alone ? 0 : TOKEN_COST.batchedFrame) + extra
+    if (!alone) {
+      if (part.frames.length === BATCH_FRAMES_MAX || bytes > MESSAGE_BYTES_MAX || price > PART_PRICE_MAX)
+        return false
+      if (affordableAtMs !== undefined && !this.#affordable(price, bytes, affordableAtMs)) return false
+    }
+    part.frames.push(frame)
+    part.from.push(from)
+    part.bytes = bytes
+    part.price = price
+    return true
+  }
+
+  #affordable(price: number, bytes: number, nowMs: number): boolean {
+    return (
+      take(this.#tokensPaidUntilMs, this.#tokens, price, nowMs).ok &&
+      take(this.#bytesPaidUntilMs, this.#bytesRate, bytes, nowMs).ok
+    )
+  }
+
+  /** Only the newest metadata is worth sending. */
+  #replaceUrgent(type: number | undefined): void {
+    this.#urgent.retain(({ frame }) => {
+      const replaced = frame[0] === type
+      if (replaced) this.#bytes -= frame.length
+      return !replaced
+    })
+  }
+
+  #remove(part: Part): void {
+    for (const queue of part.from) {
+      const gone = queue.shift() as Waiting
+      this.#bytes -= gone.frame.length
+      if (queue === this.#relayed) this.#relayedCost -= costOf(gone)
+    }
+  }
+}
+
+function costOf({ frame }: Waiting): number {
+  return frame.length + LINK_OVERHEAD_BYTES
+}
+
+/** At least 1 per second, because a rate of 0 would give no valid time. */
+function prudent({ perSecond, burst }: Rate): Rate {
+  return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
+}

@@ -1,0 +1,324 @@
+// The receiving half of delivery in a room (README.md): puts each member's reliable messages in order, drops duplicates, asks for what is
+// missing, and reports what is lost.
+//
+// Invariants
+// 1. Each message is delivered or discarded exactly once. Those of one sender and priority are delivered in the order of their positions.
+// 2. A number is never passed over without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
+// 3. Memory is bounded. Waiting link messages occupy their link's window, and waiting frames have a limit of their own.
+
+import type { Machine } from '../../base/machine-interface.ts'
+import { PRIORITIES } from '../../base/priority-queue.ts'
+import { Queue } from '../../base/queue.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { MIB } from '../../base/units.ts'
+import type { Position, RepairRequest, Status } from './messages.ts'
+import { FORMER_MEMBERS_MAX } from './outbox.ts'
+
+/** A gap usually closes by itself, because one path is only a little slower than the other. We ask after this time, which then doubles. */
+const REQUEST_AFTER_MS = 1_000
+const REQUEST_AFTER_MAX_MS = 8_000
+/** We stop waiting for a sender that has not answered for this long. One that is merely reconnecting has departed by then. */
+const ANSWER_WITHIN_MS = 2 * RECONNECT_GRACE_MS
+/** The total size of frames that wait for earlier messages. Above this, further ones are discarded, and repaired later. */
+const FRAME_BYTES_MAX = 4 * MIB
+const FRAME_OVERHEAD_BYTES = 512
+
+export type InboxInput<Message> =
+  | {
+      readonly kind: 'message'
+      readonly member: string
+      readonly position: Position
+      readonly message: Message
+      /** The size of the message if it came in a frame. */
+      readonly frameBytes: number | undefined
+    }
+  | { readonly kind: 'status'; readonly member: string; readonly status: Status<Message | undefined> }
+  /** The member has reconnected, or we have. */
+  | { readonly kind: 'returned'; readonly member: string }
+  /** The member joined while we were cut off. It may have sent messages without knowing of us. */
+  | { readonly kind: 'cameWhileAway'; readonly member: string }
+  /** A frame of the member could not be decrypted. */
+  | { readonly kind: 'frameLost'; readonly member: string }
+  /** Our socket is lost, so we cannot tell what these members send until they return. */
+  | { readonly kind: 'interrupted'; readonly members: readonly string[] }
+  /** Nothing more will come. `isBlocked`: we do not want what the member sends until we see it again. */
+  | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
+  /** We leave the room. The inbox can be used again for the next join. */
+  | { readonly kind: 'close' }
+  | { readonly kind: 'wake' }
+
+export type InboxEffect<Message> =
+  | { readonly kind: 'deliver' | 'discard'; readonly message: Message }
+  | { readonly kind: 'missed'; readonly member: string }
+  | { readonly kind: 'request'; readonly member: string; readonly request: RepairRequest }
+
+interface Waiting<Message> {
+  readonly message: Message
+  /** What it counts against `FRAME_BYTES_MAX`. */
+  readonly cost: number
+}
+
+/** The messages of one sender and priority. */
+interface Stream<Message> {
+  /** The number of the next room-wide message. 0 until the sender has told us where we start. */
+  next: number
+  /** The highest number that we know to exist. */
+  highest: number
+  readonly roomWide: Map<number, Waiting<Message>>
+  readonly addressed: Queue<{ readonly after: number; readonly message: Message }>
+  /** What we may skip without reporting it. `before-first`: whatever is older than our join. `backlog`: all that we hear of next. */
+  skips: 'nothing' | 'before-first' | 'backlog'
+}
+
+interface Sender<Message> {
+  readonly id: string
+  readonly streams: readonly Stream<Message>[]
+  /** Our alias in its frames. Undefined until its first status. */
+  alias: number | undefined
+  /** True if its last messages may be lost, although we see no gap. */
+  isInDoubt: boolean
+  /** True if we or the sender reconnected before its first status came. */
+  isUnasked: boolean
+  /** True if it departed while we were cut off from it. */
+  wasLostInOutage?: boolean
+}
+
+interface Repair {
+  requestAtMs: number
+  backoffMs: number
+  readonly giveUpAtMs: number
+}
+
+export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
+  readonly #senders = new Map<string, Sender<Message>>()
+  /** We remember how far we got, so that a sender that returns cannot deliver anything twice. */
+  readonly #former = new Map<string, Sender<Message>>()
+  readonly #repairs = new Map<Sender<Message>, Repair>()
+  #frameBytes = 0
+  #effects: InboxEffect<Message>[] = []
+
+  get wakeAtMs(): number | undefined {
+    let next: number | undefined
+    for (const { requestAtMs } of this.#repairs.values()) next = Math.min(next ?? requestAtMs, requestAtMs)
+    return next
+  }
+
+  receive(input: InboxInput<Message>, nowMs: number): readonly InboxEffect<Message>[] {
+    this.#effects = []
+    this.#receive(input, nowMs)
+    return this.#effects
+  }
+
+  #receive(input: InboxInput<Message>, nowMs: number): void {
+    switch (input.kind) {
+      case 'message': {
+        const sender = this.#senderOf(input.member)
+        this.#message(sender, input)
+        return this.#watch(sender, nowMs)
+      }
+      case 'status':
+        return this.#status(this.#senderOf(input.member), input.status, nowMs)
+      case 'returned': {
+        // A member that has never sent to everyone is not asked. Its first message comes with a status.
+        const sender = this.#senderOf(input.member)
+        sender.isUnasked = sender.alias === undefined
+        sender.isInDoubt = !sender.isUnasked
+        this.#repairs.delete(sender)
+        return this.#watch(sender, nowMs, 0)
+      }
+      case 'cameWhileAway':
+        // A member that we lost in this outage remembers us, and sends a status by itself.
+        // Asking those too would link everyone with everyone after an outage.
+        if (this.#former.get(input.member)?.wasLostInOutage) return
+        for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
+        return this.#doubt(input.member, nowMs)
+      case 'frameLost':
+        return this.#doubt(input.member, nowMs)
+      case 'interrupted':
+        for (const member of input.members) this.#senderOf(member).isInDoubt = true
+        return
+      case 'removed':
+        return this.#remove(this.#senderOf(input.member), input.isBlocked ? 'backlog' : undefined)
+      case 'close':
+        for (const sender of [...this.#senders.values()]) this.#remove(sender, 'before-first')
+        for (const { streams } of this.#former.values())
+          for (const stream of streams) stream.skips = 'before-first'
+        return
+      case 'wake':
+        return this.#wake(nowMs)
+    }
+  }
+
+  #doubt(member: string, nowMs: number): void {
+    const sender = this.#senderOf(member)
+    sender.isInDoubt = true
+    this.#watch(sender, nowMs)
+  }
+
+  #senderOf(id: string): Sender<Message> {
+    const known = this.#senders.get(id)
+    if (known !== undefined) return known
+    const sender = this.#former.get(id) ?? {
+      id,
+      streams: PRIORITIES.map(newStream<Message>),
+      alias: undefined,
+      isInDoubt: false,
+      isUnasked: false,
+    }
+    this.#former.delete(id)
+    this.#senders.set(id, sender)
+    return sender
+  }
+
+  #remove(sender: Sender<Message>, skips: Stream<Message>['skips'] | undefined): void {
+    sender.wasLostInOutage = sender.isInDoubt && skips === undefined
+    if (this.#giveUp(sender) && skips === undefined) this.#effects.push({ kind: 'missed', member: sender.id })
+    for (const stream of sender.streams) stream.skips = skips ?? stream.skips
+    this.#senders.delete(sender.id)
+    if (skips !== 'backlog' && !sender.wasLostInOutage && sender.streams.every(({ next }) => next === 0))
+      return
+    this.#former.set(sender.id, sender)
+    const [oldest = ''] = this.#former.keys()
+    if (this.#former.size > FORMER_MEMBERS_MAX) this.#former.delete(oldest)
+  }
+
+  // ---- order ---------------------------------------------------------------------------------------------------------
+
+  #message(
+    sender: Sender<Message>,
+    { position, message, frameBytes }: Extract<InboxInput<Message>, { kind: 'message' }>,
+  ): void {
+    const [index, number, byLink] = position
+    const stream = sender.streams[index] as Stream<Message>
+    if (stream.skips === 'backlog') this.#skipBacklog(stream, byLink === undefined ? number + 1 : number)
+    stream.highest = Math.max(stream.highest, number)
+    const isFrame = frameBytes !== undefined
+    const cost = isFrame ? frameBytes + FRAME_OVERHEAD_BYTES : 0
+    if (byLink === undefined && !isFrame) stream.addressed.push({ after: number, message })
+    else {
+      const isDuplicate = number < stream.next || stream.roomWide.has(number)
+      const followsByLink = byLink?.some((alias) => alias === (sender.alias ?? alias)) ?? true
+      const isTooMuch = isFrame && number !== stream.next && this.#frameBytes + cost > FRAME_BYTES_MAX
+      if (isDuplicate || followsByLink || isTooMuch)
+        return void this.#effects.push({ kind: 'discard', message })
+      stream.roomWide.set(number, { message, cost })
+      this.#frameBytes += cost
+    }
+    this.#drain(stream)
+  }
+
+  #drain(stream: Stream<Message>): void {
+    const { addressed, roomWide } = stream
+    for (;;) {
+      for (
+        let first = addressed.at(0);
+        first && first.after < Math.max(stream.next, 1);
+        first = addressed.at(0)
+      ) {
+        addressed.shift()
+        this.#effects.push({ kind: 'deliver', message: first.message })
+      }
+      const waiting = roomWide.get(stream.next)
+      if (waiting === undefined) return
+      roomWide.delete(stream.next++)
+      this.#frameBytes -= waiting.cost
+      this.#effects.push({ kind: 'deliver', message: waiting.message })
+    }
+  }
+
+  /** Delivers what waits before `target`, and continues from there. Returns true if that passed over a number. */
+  #skipTo(stream: Stream<Message>, target: number): boolean {
+    if (stream.next >= target) return false
+    const waiting = [...stream.roomWide.keys()].filter((number) => number < target).sort((a, b) => a - b)
+    for (const number of [...waiting, target]) {
+      stream.next = Math.max(stream.next, number)
+      this.#drain(stream)
+    }
+    return true
+  }
+
+  #skipBacklog(stream: Stream<Message>, target: number): void {
+    this.#skipTo(stream, target)
+    stream.skips = 'nothing'
+  }
+
+  // ---- repairs -------------------------------------------------------------------------------------------------------
+
+  #status(sender: Sender<Message>, [kind, alias, streams]: Status<Message | undefined>, nowMs: number): void {
+    sender.alias = alias
+    let hasMissed = false
+    for (const [index, [first, through, repairs]] of streams.entries()) {
+      const stream = sender.streams[index] as Stream<Message>
+      if (stream.skips === 'backlog') this.#skipBacklog(stream, through + 1)
+      if (this.#skipTo(stream, first) && stream.skips === 'nothing') hasMissed = true
+      stream.skips = 'nothing'
+      stream.highest = Math.max(stream.highest, through)
+      for (const [number, message] of repairs) {
+        if (message === undefined) continue
+        if (this.#skipTo(stream, number)) hasMissed = true
+        if (number === stream.next) stream.roomWide.set(number, { message, cost: 0 })
+        this.#drain(stream)
+      }
+      if (kind === 'answer' && this.#skipTo(stream, through + 1)) hasMissed = true
+    }
+    if (hasMissed) this.#effects.push({ kind: 'missed', member: sender.id })
+    if (kind === 'answer') {
+      sender.isInDoubt = false
+      this.#repairs.delete(sender)
+    }
+    // A first status may have waited in the link during an outage, and then knows nothing of the frames that were lost in it.
+    if (sender.isUnasked && kind === 'status') sender.isInDoubt = true
+    sender.isUnasked = false
+    this.#watch(sender, nowMs)
+  }
+
+  /** Starts to ask the sender if something is missing, and stops if nothing is. */
+  #watch(sender: Sender<Message>, nowMs: number, waitMs = REQUEST_AFTER_MS): void {
+    if (!sender.isInDoubt && !sender.streams.some(hasGap)) return void this.#repairs.delete(sender)
+    if (this.#repairs.has(sender)) return
+    this.#repairs.set(sender, {
+      requestAtMs: nowMs + waitMs,
+      backoffMs: REQUEST_AFTER_MS,
+      giveUpAtMs: nowMs + ANSWER_WITHIN_MS,
+    })
+  }
+
+  #wake(nowMs: number): void {
+    for (const [sender, repair] of this.#repairs) {
+      if (repair.requestAtMs > nowMs) continue
+      const { id: member, streams } = sender
+      // After a sleep, the time can be over before we have asked often enough to blame the sender.
+      if (repair.giveUpAtMs <= nowMs && repair.backoffMs === REQUEST_AFTER_MAX_MS) {
+        if (this.#giveUp(sender)) this.#effects.push({ kind: 'missed', member })
+        continue
+      }
+      repair.backoffMs = Math.min(2 * repair.backoffMs, REQUEST_AFTER_MAX_MS)
+      repair.requestAtMs = nowMs + repair.backoffMs
+      this.#effects.push({ kind: 'request', member, request: ['request', streams.map(({ next }) => next)] })
+    }
+  }
+
+  /** Delivers everything that waits. Returns true if messages are lost, or may be. */
+  #giveUp(sender: Sender<Message>): boolean {
+    const gaps = sender.streams.filter(hasGap)
+    for (const stream of gaps) this.#skipTo(stream, stream.highest + 1)
+    const mayHaveMissed = gaps.length > 0 || sender.isInDoubt
+    sender.isInDoubt = false
+    this.#repairs.delete(sender)
+    return mayHaveMissed
+  }
+}
+
+function newStream<Message>(): Stream<Message> {
+  return { next: 0, highest: 0, roomWide: new Map(), addressed: new Queue(), skips: 'before-first' }
+}
+
+function expectFromStart(stream: Stream<unknown>): void {
+  if (stream.next > 0) return
+  stream.next = 1
+  stream.skips = 'nothing'
+}
+
+function hasGap({ next, highest }: Stream<unknown>): boolean {
+  return highest >= Math.max(next, 1)
+}

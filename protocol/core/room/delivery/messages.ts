@@ -1,0 +1,84 @@
+// What the outbox and the inbox of a room tell each other. README.md explains how they use it.
+//
+// Everything is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
+// the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
+
+import { encodeCbor } from '../../base/cbor.ts'
+import { PRIORITIES } from '../../base/priority-queue.ts'
+import { SERVICE_ROOM } from '../../wire/frame-registry.ts'
+
+/** An upper bound for an encoded position without aliases, and for each alias in it. */
+export const POSITION_BYTES_MAX = 16
+export const ALIAS_BYTES_MAX = 9
+
+/** Where a message belongs in the order of its sender. `stream` is the index of its priority. */
+export type Position =
+  /** A message to one member. It follows the room-wide message with this number, or none if that is 0. */
+  | readonly [stream: number, after: number]
+  /** A message to everyone. The members with these aliases wait for a copy over their link instead. */
+  | readonly [stream: number, number: number, byLink: readonly number[]]
+
+/** For each stream, the number that the receiver expects next. 0: it does not know yet. */
+export type RepairRequest = readonly ['request', next: readonly number[]]
+
+export type StreamStatus<Message = Uint8Array> = readonly [
+  /** The first number that is meant for this member. */
+  first: number,
+  /** Nothing up to this number is still waiting in the link's queue. */
+  through: number,
+  repairs: readonly (readonly [number: number, message: Message])[],
+]
+
+/** In an answer to a request, everything up to `through` that is not among the repairs will never come. */
+export type Status<Message = Uint8Array> = readonly [
+  kind: 'status' | 'answer',
+  alias: number,
+  streams: readonly StreamStatus<Message>[],
+]
+
+export function withPosition(position: Position, message: Uint8Array): Uint8Array {
+  return prefixed(encodeCbor([position], 'position'), message)
+}
+
+export function encodeRepair(room: string, message: RepairRequest | Status): Uint8Array {
+  return prefixed(Uint8Array.of(SERVICE_ROOM), encodeCbor([room, message], 'repair'))
+}
+
+export function isPosition(value: unknown): value is Position {
+  if (!Array.isArray(value)) return false
+  const [stream, number, byLink] = value
+  if (!isCount(stream) || stream >= PRIORITIES.length || !isCount(number)) return false
+  return value.length === 2 || (number > 0 && Array.isArray(byLink))
+}
+
+export function isRepairRequest(value: unknown): value is RepairRequest {
+  return Array.isArray(value) && value[0] === 'request' && isPerStream(value[1], isCount)
+}
+
+export function isStatus(value: unknown): value is Status {
+  if (!Array.isArray(value) || (value[0] !== 'status' && value[0] !== 'answer')) return false
+  const isRepair = (each: unknown) => Array.isArray(each) && isCount(each[0]) && each[1] instanceof Uint8Array
+  const isStream = (each: unknown) =>
+    Array.isArray(each) &&
+    isCount(each[0]) &&
+    isCount(each[1]) &&
+    Array.isArray(each[2]) &&
+    each[2].every(isRepair)
+  return isCount(value[1]) && isPerStream(value[2], isStream)
+}
+
+function isPerStream(value: unknown, isValid: (each: unknown) => boolean): boolean {
+  return Array.isArray(value) && value.length === PRIORITIES.length && value.every(isValid)
+}
+
+/** The bound leaves room to count on without losing precision. */
+function isCount(value: unknown): value is number {
+  return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
+}
+
+function prefixed(prefix: Uint8Array, bytes: Uint8Array): Uint8Array {
+  const whole = new Uint8Array(prefix.length + bytes.length)
+  whole.set(prefix)
+  whole.set(bytes, prefix.length)
+  return whole
+}

@@ -1,0 +1,466 @@
+// The sending half of delivery in a room (README.md): numbers our reliable messages, chooses between link copies and one frame, decides when
+// a room-wide send has succeeded, and repairs what members have missed.
+//
+// Invariants
+// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are in the room and
+//    nobody else is.
+// 2. A status never declares a message lost that is still in the link's queue, or on its way to the edge.
+// 3. A member gets no repair of a message that was sent before it arrived, and none twice.
+// 4. No member's progress affects when another one gets a message.
+
+import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
+import { PRIORITIES } from '../../base/priority-queue.ts'
+import { Queue } from '../../base/queue.ts'
+import { MIB } from '../../base/units.ts'
+import { BROADCAST_BYTES_MAX } from '../../group-encryption/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import {
+  ALIAS_BYTES_MAX,
+  POSITION_BYTES_MAX,
+  type Status,
+  type StreamStatus,
+  withPosition,
+} from './messages.ts'
+
+/** Room-wide sends that wait for the edge. Above this, a send fails with `queue-full`. */
+export const UNCONFIRMED_MAX = 256
+/** Frames are kept for repairs this long, which covers noticing a dead socket and the grace periods after it. Above the limits, the oldest go. */
+const KEPT_MS = 90_000
+const KEPT_MAX = 4_096
+const KEPT_BYTES_MAX = 4 * MIB
+/** Former members that are remembered, so that they can be told what they missed if they return. */
+export const FORMER_MEMBERS_MAX = 1_000
+
+/** By member: for each stream, the first number that is meant for it. */
+export type FirstNumbers = ReadonlyMap<string, readonly number[]>
+
+interface Send {
+  /** Identifies the call. Tokens count up from 1, and fit into 32 bits. */
+  readonly token: number
+  /** The index of the priority. */
+  readonly stream: number
+  readonly data: Uint8Array
+}
+
+/** A message in the queue of one member's link. The host hands it back with its outcome. */
+export interface LinkMessage {
+  readonly member: string
+  readonly token: number
+  readonly stream: number
+  readonly isRoomWide: boolean
+  /** The number of the last room-wide message before it. */
+  readonly after: number
+  /** Counts all link messages of this outbox. */
+  readonly serial: number
+}
+
+/** `absent`: the member answered that it is not in the room with us. `failed`: it did not answer at all. */
+export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
+
+export type OutboxInput =
+  | ({ readonly kind: 'sendAll' } & Send)
+  | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
+  /** The caller no longer waits. The message may still arrive. */
+  | { readonly kind: 'cancel'; readonly token: number }
+  | { readonly kind: 'added'; readonly member: string }
+  | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
+  /** True while only the direct link leads to the member, so that frames do not. */
+  | { readonly kind: 'linkOnly'; readonly member: string; readonly isLinkOnly: boolean }
+  | { readonly kind: 'online'; readonly isOnline: boolean }
+  | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
+  | { readonly kind: 'statusSettled'; readonly member: string; readonly isDelivered: boolean }
+  | { readonly kind: 'requested'; readonly member: string; readonly next: readonly number[] }
+  | { readonly kind: 'accepted'; readonly token: number }
+  | { readonly kind: 'skipped'; readonly member: string }
+  | { readonly kind: 'throttled' }
+  | { readonly kind: 'wake' }
+
+/** `member`: a member has it. `edge`: the edge has it. `empty`: nobody else is in the room. `unreachable`: nobody got it. */
+export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
+
+export type OutboxEffect =
+  | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
+  | { readonly kind: 'sendFrame'; readonly token: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'sendStatus'; readonly member: string; readonly status: Status }
+  | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
+
+/** What one member is due of one priority. */
+interface MemberStream {
+  first: number
+  /** Earlier messages are not repaired. */
+  repairFrom: number
+  /** Oldest first. */
+  readonly pending: Set<LinkMessage>
+  /** The serial of the last message to this member alone, until we know that it has arrived. */
+  blockedBy: number | undefined
+  /** The newest room-wide message that may be lost without the link knowing. */
+  uncertain: number
+}
+
+interface Member {
+  readonly id: string
+  readonly alias: number
+  readonly streams: readonly MemberStream[]
+  isLinkOnly: boolean
+  hasLeft: boolean
+  /** True once the member has been sent its alias and its first numbers. */
+  isIntroduced: boolean
+  needsStatus: boolean
+  statusesInFlight: number
+}
+
+interface KeptFrame extends Send {
+  readonly number: number
+  readonly byLink: readonly number[]
+  readonly untilMs: number
+  isConfirmed: boolean
+}
+
+interface Unsettled {
+  /** The members whose link copies have no outcome yet. Undefined if a frame was sent, because then the edge decides. */
+  readonly waitingFor: Set<string> | undefined
+  readonly absent: Set<string>
+}
+
+export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
+  /** For each stream, the number of the last room-wide message. */
+  readonly counts: number[]
+  readonly #random: Random
+  readonly #members = new Map<string, Member>()
+  readonly #former = new Map<string, Member>()
+  readonly #unsettled = new Map<number, Unsettled>()
+  /** The frames whose senders still wait for the edge, oldest first. They stay here even if `#kept` has no room for them. */
+  readonly #unconfirmed = new Map<number, KeptFrame>()
+  /** Sends that were made while we were cut off and knew no members. */
+  #unsent: Send[] = []
+  readonly #kept = new Queue<KeptFrame>()
+  #keptBytes = 0
+  #serial = 0
+  #isOnline = false
+  #effects: OutboxEffect[] = []
+
+  /** If we were in this room before, `counts` must continue from there, because members remember our numbers. */
+  constructor(counts: readonly number[], random: Random, uninformed: FirstNumbers = new Map()) {
+    this.counts = [...counts]
+    this.#random = random
+    for (const [id, firsts] of uninformed) {
+      const member = this.#newMember(id)
+      for (const [index, stream] of member.streams.entries()) stream.first = firsts[index] ?? stream.first
+      this.#former.set(id, member)
+    }
+  }
+
+  /**
+   * The members that may not know yet where their messages begin. The outbox of our next join must tell them, because a member that was cut
+   * off may never notice that we left.
+   */
+  get uninformed(): FirstNumbers {
+    const members = [...this.#former.values(), ...this.#members.values()].filter(
+      ({ id, hasLeft, needsStatus, statusesInFlight, isIntroduced, streams }) =>
+        (this.#members.has(id) || !hasLeft) &&
+        (needsStatus ||
+          statusesInFlight > 0 ||
+          (!isIntroduced && streams.some(({ first }, index) => first <= this.#countOf(index)))),
+    )
+    return new Map(
+      members.slice(-FORMER_MEMBERS_MAX).map(({ id, streams }) => [id, streams.map(({ first }) => first)]),
+    )
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#kept.at(0)?.untilMs
+  }
+
+  receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
+    this.#effects = []
+    this.#receive(input, nowMs)
+    this.#trim(nowMs)
+    return this.#effects
+  }
+
+  #receive(input: OutboxInput, nowMs: number): void {
+    switch (input.kind) {
+      case 'sendAll':
+        return this.#sendAll(input, nowMs)
+      case 'cancel':
+        this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
+        return this.#forget(input.token)
+      case 'added':
+        return this.#add(input.member)
+      case 'online':
+        this.#isOnline = input.isOnline
+        this.#resendFrames()
+        for (const send of input.isOnline ? this.#unsent.splice(0) : []) this.#sendAll(send, nowMs)
+        return
+      case 'throttled':
+        return this.#resendFrames()
+      case 'accepted':
+        return this.#accepted(input.token)
+      case 'linkSettled':
+        return this.#linkSettled(input.message, input.outcome)
+      case 'statusSettled':
+        return this.#statusSettled(input.member, input.isDelivered)
+      case 'wake':
+        return
+    }
+    const member = this.#members.get(input.member)
+    if (member === undefined) {
+      if (input.kind === 'sendTo')
+        this.#effects.push({ kind: 'settled', token: input.token, outcome: 'unreachable' })
+      return
+    }
+    switch (input.kind) {
+      case 'sendTo':
+        return this.#sendTo(member, input)
+      case 'removed':
+        return this.#remove(member, input.hasLeft)
+      case 'linkOnly':
+        member.isLinkOnly = input.isLinkOnly
+        // The frames that were sent since it lost the edge can only be repaired.
+        return input.isLinkOnly ? this.#doubt(member) : undefined
+      case 'requested':
+        return this.#sendStatus(member, input.next)
+      case 'skipped':
+        return this.#doubt(member)
+    }
+  }
+
+  // ---- members -------------------------------------------------------------------------------------------------------
+
+  #add(id: string): void {
+    if (this.#members.has(id)) return
+    const member = this.#former.get(id) ?? this.#newMember(id)
+    this.#former.delete(id)
+    this.#members.set(id, member)
+    const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
+    for (const [index, stream] of member.streams.entries()) {
+      stream.repairFrom = this.#countOf(index) + 1
+      // A member that only timed out keeps its first number. It may not know that it was gone, and this way it sees the gap.
+      if (member.hasLeft) stream.first = stream.repairFrom
+    }
+    member.isLinkOnly = false
+    member.isIntroduced = false
+    if (mayHaveMissed) this.#sendStatus(member)
+  }
+
+  #newMember(id: string): Member {
+    const streams = PRIORITIES.map((_, index) => {
+      const first = this.#countOf(index) + 1
+      return { first, repairFrom: first, pending: new Set<LinkMessage>(), blockedBy: undefined, uncertain: 0 }
+    })
+    const flags = { isLinkOnly: false, hasLeft: false, isIntroduced: false, needsStatus: false }
+    return { id, alias: randomU32(this.#random), streams, ...flags, statusesInFlight: 0 }
+  }
+
+  #remove(member: Member, hasLeft: boolean): void {
+    member.hasLeft = hasLeft
+    this.#members.delete(member.id)
+    this.#former.set(member.id, member)
+    const [oldest = ''] = this.#former.keys()
+    if (this.#former.size > FORMER_MEMBERS_MAX) this.#former.delete(oldest)
+    for (const { pending } of member.streams)
+      for (const { token } of pending) this.#copyFailed(token, member.id)
+  }
+
+  // ---- sending -------------------------------------------------------------------------------------------------------
+
+  #sendTo(member: Member, send: Send): void {
+    const stream = streamOf(member, send.stream)
+    const count = this.#countOf(send.stream)
+    const bytes = withPosition([send.stream, count < stream.first ? 0 : count], send.data)
+    this.#sendByLink(member, send, { isRoomWide: false, after: count }, bytes)
+    stream.blockedBy = this.#serial
+  }
+
+  #sendAll(send: Send, nowMs: number): void {
+    const { token, stream, data } = send
+    const members = [...this.#members.values()]
+    const settle = (outcome: SendOutcome) => void this.#effects.push({ kind: 'settled', token, outcome })
+    if (this.#unconfirmed.size + this.#unsent.length >= UNCONFIRMED_MAX) return settle('queue-full')
+    if (!this.#isOnline && (members.length === 0 || this.#unsent.length > 0))
+      return void this.#unsent.push(send)
+    // The message gets a number even in an empty room, so that a member that has timed out sees the gap when it returns.
+    const number = this.#countOf(stream) + 1
+    this.counts[stream] = number
+    if (members.length === 0) return settle('empty')
+    const blocked = members.filter((member) => streamOf(member, stream).blockedBy !== undefined)
+    const frameBytes = POSITION_BYTES_MAX + ALIAS_BYTES_MAX * blocked.length + data.length
+    const isFrame = members.length >= SMALL_ROOM_PEERS_MAX && frameBytes <= BROADCAST_BYTES_MAX
+    const copied = isFrame
+      ? new Set([...blocked, ...members.filter(({ isLinkOnly }) => isLinkOnly)])
+      : members
+    const waitingFor = isFrame ? undefined : new Set(members.map(({ id }) => id))
+    this.#unsettled.set(token, { waitingFor, absent: new Set() })
+    const effectsBefore = this.#effects.length
+    const bytes = withPosition([stream, number, []], data)
+    for (const member of copied)
+      this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
+    const copies = this.#effects.splice(effectsBefore) // A status must count them as pending, but should leave first.
+    for (const member of members) {
+      if (isFrame) streamOf(member, stream).uncertain = number
+      if (!member.isIntroduced) this.#sendStatus(member)
+    }
+    this.#effects = this.#effects.concat(copies)
+    if (!isFrame) return
+    const byLink = blocked.map(({ alias }) => alias)
+    const frame = { token, stream, data, number, byLink, untilMs: nowMs + KEPT_MS, isConfirmed: false }
+    this.#unconfirmed.set(token, frame)
+    this.#kept.push(frame)
+    this.#keptBytes += data.length
+    this.#sendFrame(frame)
+  }
+
+  #sendByLink(
+    member: Member,
+    { token, stream }: Send,
+    place: Pick<LinkMessage, 'isRoomWide' | 'after'>,
+    bytes: Uint8Array,
+  ): void {
+    const message = { member: member.id, token, stream, ...place, serial: ++this.#serial }
+    streamOf(member, stream).pending.add(message)
+    this.#effects.push({ kind: 'sendByLink', message, bytes })
+  }
+
+  #sendFrame({ token, stream, number, byLink, data }: KeptFrame): void {
+    if (this.#isOnline)
+      this.#effects.push({ kind: 'sendFrame', token, bytes: withPosition([stream, number, byLink], data) })
+  }
+
+  #resendFrames(): void {
+    const frames = [...new Set([...this.#unconfirmed.values(), ...this.#kept])].filter(
+      ({ isConfirmed }) => !isConfirmed,
+    )
+    for (const frame of frames.sort((one, other) => one.token - other.token)) this.#sendFrame(frame)
+  }
+
+  #trim(nowMs: number): void {
+    for (let oldest = this.#kept.at(0); oldest !== undefined; oldest = this.#kept.at(0)) {
+      if (oldest.untilMs > nowMs && this.#kept.length <= KEPT_MAX && this.#keptBytes <= KEPT_BYTES_MAX) return
+      this.#kept.shift()
+      this.#keptBytes -= oldest.data.length
+    }
+  }
+
+  // ---- outcomes ------------------------------------------------------------------------------------------------------
+
+  #accepted(token: number): void {
+    for (let index = this.#kept.length - 1; index >= 0; index--) {
+      const frame = this.#kept.at(index) as KeptFrame
+      if (frame.token !== token) continue
+      frame.isConfirmed = true
+      break
+    }
+    if (this.#unconfirmed.has(token)) this.#settle(token, 'edge')
+    for (const member of this.#members.values()) this.#sendStatusIfDue(member)
+  }
+
+  #linkSettled(message: LinkMessage, outcome: LinkOutcome): void {
+    const { token, member: id } = message
+    if (outcome === 'delivered') this.#settle(token, 'member')
+    else {
+      if (outcome === 'absent') this.#unsettled.get(token)?.absent.add(id)
+      this.#copyFailed(token, id)
+    }
+    const member = this.#members.get(id) ?? this.#former.get(id)
+    if (member === undefined) return
+    const stream = streamOf(member, message.stream)
+    stream.pending.delete(message)
+    // A link keeps its order, so every earlier message has arrived too, or never will.
+    if (outcome !== 'failed' && message.serial >= (stream.blockedBy ?? 0)) stream.blockedBy = undefined
+    if (message.isRoomWide && (outcome === 'failed' || outcome === 'absent')) {
+      stream.uncertain = Math.max(stream.uncertain, message.after + 1)
+      member.needsStatus = true
+    }
+    this.#sendStatusIfDue(member)
+  }
+
+  #copyFailed(token: number, member: string): void {
+    const send = this.#unsettled.get(token)
+    if (!send?.waitingFor?.delete(member) || send.waitingFor.size > 0) return
+    const isEmpty = this.#isOnline && [...this.#members.keys()].every((id) => send.absent.has(id))
+    this.#settle(token, isEmpty ? 'empty' : 'unreachable')
+  }
+
+  #settle(token: number, outcome: SendOutcome): void {
+    if (this.#unsettled.has(token)) this.#effects.push({ kind: 'settled', token, outcome })
+    this.#forget(token)
+  }
+
+  #forget(token: number): void {
+    this.#unsettled.delete(token)
+    this.#unconfirmed.delete(token)
+  }
+
+  // ---- repairs -------------------------------------------------------------------------------------------------------
+
+  /** The member may have missed frames without knowing it. */
+  #doubt(member: Member): void {
+    member.needsStatus ||= member.streams.some(({ uncertain }) => uncertain > 0)
+    this.#sendStatusIfDue(member)
+  }
+
+  #statusSettled(id: string, isDelivered: boolean): void {
+    const member = this.#members.get(id) ?? this.#former.get(id)
+    if (member === undefined) return
+    member.statusesInFlight = Math.max(0, member.statusesInFlight - 1)
+    // A link fails only if its queue is full or the member is gone. The end of either brings us back here.
+    if (isDelivered) this.#sendStatusIfDue(member)
+    else member.needsStatus = true
+  }
+
+  /** While link messages are pending, no status is needed: each of them shows the member any gap before it. */
+  #sendStatusIfDue(member: Member): void {
+    if (!member.needsStatus || member.statusesInFlight > 0 || this.#members.get(member.id) !== member) return
+    const isWaiting = member.streams.some(
+      (stream, index) => stream.uncertain > this.#throughOf(stream, index),
+    )
+    if (!isWaiting) this.#sendStatus(member)
+  }
+
+  /** With `next`, the status answers a request, and holds the repairs. */
+  #sendStatus(member: Member, next?: readonly number[]): void {
+    member.needsStatus = false
+    const streams = member.streams.map((stream, index): StreamStatus => {
+      const through = Math.min(
+        this.#throughOf(stream, index),
+        next === undefined ? Number.POSITIVE_INFINITY : this.#confirmedThrough(index),
+      )
+      member.needsStatus ||= stream.uncertain > through
+      if (next === undefined) return [stream.first, through, []]
+      const from = Math.max(stream.repairFrom, next[index] ?? 0)
+      stream.repairFrom = Math.max(stream.repairFrom, through + 1)
+      const missing =
+        from > through
+          ? []
+          : [...this.#kept].filter(
+              (frame) => frame.stream === index && frame.number >= from && frame.number <= through,
+            )
+      return [stream.first, through, missing.map(({ number, data }) => [number, data])]
+    })
+    member.isIntroduced = true
+    member.statusesInFlight++
+    const status: Status = [next === undefined ? 'status' : 'answer', member.alias, streams]
+    this.#effects.push({ kind: 'sendStatus', member: member.id, status })
+  }
+
+  #throughOf({ pending }: MemberStream, index: number): number {
+    const [oldest] = pending
+    return oldest?.after ?? this.#countOf(index)
+  }
+
+  /** Frames that are on their way to the edge need no repair, and are not lost. */
+  #confirmedThrough(stream: number): number {
+    const oldest = this.#isOnline
+      ? [...this.#unconfirmed.values()].find((frame) => frame.stream === stream)
+      : undefined
+    return oldest === undefined ? this.#countOf(stream) : oldest.number - 1
+  }
+
+  #countOf(stream: number): number {
+    return this.counts[stream] as number
+  }
+}
+
+function streamOf(member: Member, index: number): MemberStream {
+  return member.streams[index] as MemberStream
+}

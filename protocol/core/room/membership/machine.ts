@@ -1,0 +1,408 @@
+// Membership and presence of one room, as the application sees them. The public `Room` is a view of this machine.
+//
+// The roster (../room-client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine turns that into
+// the events `join`, `update` and `leave`, keeps presence flowing in both directions, and holds back messages whose sender the application
+// has not met yet.
+//
+//   (unknown) ─ arrived ─► arriving ─ presence, or 3 s ─► connected ◄─► reconnecting
+//                             │                               │              │
+//                             └────────────── departed ───────┴──────────────┴─► left ─► (unknown)
+//
+// Members that were in the room before us skip `arriving`. The state `left` exists only after a deliberate leave, because the member's last
+// messages may still be on their way.
+//
+// In a small room, presence travels over the links. In a large one, that would take too many links, so each member publishes it in the
+// edge's roster instead. Every presence carries the whole state and a version that only grows, so repeats and reordering are harmless.
+//
+// Invariants
+// 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that order.
+// 2. Each member has at most one deadline, whose meaning depends on its state. Changing the state replaces it.
+// 3. While a member lacks our newest presence, or we lack its first, we keep trying. So presence converges.
+// 4. Each held message is released or refused exactly once, and those of one sender keep their order.
+
+import type { Machine } from '../../base/machine-interface.ts'
+import { MIB } from '../../base/units.ts'
+import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import type { Rejection } from '../../wire/frame-registry.ts'
+import { PresencePacer } from './presence-pacer.ts'
+
+/** A newcomer is announced when its presence arrives, or after this time. A slow handshake can take as long. */
+const PRESENCE_WAIT_MS = 3_000
+/** The backoff between attempts to exchange presence with a member starts at `PRESENCE_WAIT_MS` and doubles up to this. */
+const RETRY_MAX_MS = 60_000
+/** Near the size limit of small rooms, members can disagree on how presence travels. Up to this size we also ask over the link, but late. */
+const ASKING_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
+const ASKING_LATE_MS = 12_000
+/**
+ * While we are cut off from the room, a stranger may well be a member, so its messages wait this long. That is below the default timeout
+ * of its calls, so that they fail with the real cause. It cannot be much longer, because the link delays later acknowledgements meanwhile.
+ */
+export const CUT_OFF_STRANGER_WAITS_MS = 20_000
+/** The total size of held messages. Above this, further ones are refused. */
+const HELD_BYTES_MAX = 32 * MIB
+/** Each held message counts this much more than its size, for the memory of its record. */
+const HELD_OVERHEAD_BYTES = 512
+
+const NEVER = Number.POSITIVE_INFINITY
+
+export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
+/** `edge`: the edge shows the member to us. `link`: it does not, but our direct link to the member is alive. */
+export type Reach = 'edge' | 'link' | 'none'
+
+/** Members are identified by their connection ids. */
+export type MembershipInput<Held> =
+  | { readonly kind: 'arrived' | 'reachChanged'; readonly member: string; readonly reach: Reach }
+  | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
+  /** The member's user or rights have changed. */
+  | { readonly kind: 'accessChanged'; readonly member: string }
+  /** We are in the room, for the first time or again, and know who is there. */
+  | { readonly kind: 'entered' }
+  /** Our socket is lost, so we do not learn about newcomers. */
+  | { readonly kind: 'interrupted' }
+  | ReceivedPresence
+  /** Our presence did not reach the member. `isAbsent`: it answered that it is not in this room with us. */
+  | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
+  | { readonly kind: 'ownPresenceChanged' }
+  /** A message from a sender that is unknown or still arriving. */
+  | { readonly kind: 'hold'; readonly member: string; readonly message: Held; readonly bytes: number }
+  /** The host gives this after a batch of inputs, so that presence is sent once for all of them. */
+  | { readonly kind: 'endOfTurn' }
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'close' }
+
+interface ReceivedPresence {
+  readonly kind: 'presence'
+  readonly member: string
+  readonly version: number
+  /** Null says goodbye: the member has closed the room. */
+  readonly presence: object | null
+  /** The member asks for our presence. */
+  readonly isQuestion: boolean
+}
+
+export type MembershipEffect<Held> =
+  /** `listed` is a `join` without an event, for a member that was in the room before us. */
+  | {
+      readonly kind: 'listed' | 'join' | 'update'
+      readonly member: string
+      readonly state: 'connected' | 'reconnecting'
+      readonly presence: object
+    }
+  /** Nothing more is expected from the member, so deliver what waits. This comes before `leave`, unless the member left deliberately. */
+  | { readonly kind: 'silenced'; readonly member: string }
+  | { readonly kind: 'leave'; readonly member: string }
+  /** The last effect for the member. */
+  | { readonly kind: 'forgotten'; readonly member: string }
+  /** The member has left while the edge could not tell us. The roster should drop it. */
+  | { readonly kind: 'evict'; readonly member: string }
+  | {
+      readonly kind: 'sendPresence'
+      readonly member: string
+      readonly as: 'datagram' | 'message' | 'question'
+    }
+  | { readonly kind: 'publishPresence' }
+  /** Receive this message again. */
+  | { readonly kind: 'release'; readonly message: Held }
+  | { readonly kind: 'refuse'; readonly message: Held; readonly reason: Rejection }
+
+interface Member {
+  readonly id: string
+  state: MemberState
+  reach: Reach
+  /** -1 until the first presence arrives. */
+  version: number
+  presence: object
+  hasSaidGoodbye: boolean
+  /** True if we sent our presence when the member arrived. */
+  isGreeted: boolean
+  backoffMs: number
+}
+
+interface HeldMessages<Held> {
+  readonly messages: Held[]
+  bytes: number
+  /** When we began to wait for the roster to show the sender. Infinity if it has shown it. */
+  readonly sinceMs: number
+}
+
+export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, MembershipEffect<Held>> {
+  readonly #members = new Map<string, Member>()
+  /** The number of members, without those in the state `left`. */
+  #count = 0
+  /** An `arriving` member is announced at its deadline, and one that `left` is forgotten. For the others, we send our presence again. */
+  readonly #deadlines = new Map<Member, number>()
+  readonly #ungreeted = new Set<Member>()
+  /** Members that get our presence over their link as soon as they can be reached. */
+  readonly #owed = new Set<Member>()
+  readonly #held = new Map<string, HeldMessages<Held>>()
+  #heldBytes = 0
+  readonly #pacer = new PresencePacer()
+  #hasEntered = false
+  /** When our socket last entered the room. Infinity while we have none. */
+  #enteredAtMs = NEVER
+  #isPublished = false
+  #effects: MembershipEffect<Held>[] = []
+
+  stateOf(member: string): MemberState | undefined {
+    return this.#members.get(member)?.state
+  }
+
+  get wakeAtMs(): number | undefined {
+    let next = this.#hasEntered ? this.#pacer.dueAtMs(this.#audience) : NEVER
+    for (const atMs of this.#deadlines.values()) next = Math.min(next, atMs)
+    for (const held of this.#held.values()) next = Math.min(next, this.#endOf(held))
+    return next === NEVER ? undefined : next
+  }
+
+  receive(input: MembershipInput<Held>, nowMs: number): readonly MembershipEffect<Held>[] {
+    this.#effects = []
+    this.#receive(input, nowMs)
+    return this.#effects
+  }
+
+  #receive(input: MembershipInput<Held>, nowMs: number): void {
+    switch (input.kind) {
+      case 'arrived':
+        return this.#arrived(input.member, input.reach, nowMs)
+      case 'hold':
+        return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES, nowMs)
+      case 'entered':
+        this.#hasEntered = true
+        this.#enteredAtMs = nowMs
+        return
+      case 'interrupted':
+        this.#enteredAtMs = NEVER
+        return
+      case 'ownPresenceChanged':
+        return this.#pacer.changed()
+      case 'wake':
+        this.#expire(nowMs)
+        return this.#sendPresence(nowMs)
+      case 'endOfTurn':
+        return this.#sendPresence(nowMs)
+      case 'close':
+        for (const id of this.#held.keys()) this.#endHold(id, 'not-in-room')
+        return
+    }
+    const member = this.#members.get(input.member)
+    if (member === undefined || member.state === 'left') return
+    switch (input.kind) {
+      case 'reachChanged':
+        return this.#reachChanged(member, input.reach)
+      case 'departed':
+        return this.#departed(member, input.hasLeft, nowMs)
+      case 'accessChanged':
+        return this.#update(member)
+      case 'presence':
+        return this.#presence(member, input)
+      case 'presenceFailed':
+        if (input.isAbsent && member.reach === 'link')
+          this.#effects.push({ kind: 'evict', member: member.id })
+        return this.#retryLater(member, nowMs)
+    }
+  }
+
+  // ---- membership ----------------------------------------------------------------------------------------------------
+
+  #arrived(id: string, reach: Reach, nowMs: number): void {
+    const known = this.#members.get(id)
+    if (known !== undefined && known.state !== 'left') return
+    if (known !== undefined) this.#deadlines.delete(known)
+    const member: Member = {
+      id,
+      state: 'arriving',
+      reach,
+      version: -1,
+      presence: {},
+      hasSaidGoodbye: false,
+      isGreeted: false,
+      backoffMs: PRESENCE_WAIT_MS,
+    }
+    this.#members.set(id, member)
+    this.#count++
+    this.#ungreeted.add(member)
+    if (!this.#hasEntered) return this.#announce(member, 'listed')
+    this.#deadlines.set(member, nowMs + PRESENCE_WAIT_MS)
+    this.#endHold(id) // Its presence may be among the held messages.
+  }
+
+  #announce(member: Member, kind: 'listed' | 'join'): void {
+    this.#deadlines.delete(member)
+    this.#show(member, kind)
+    this.#endHold(member.id)
+  }
+
+  #update(member: Member): void {
+    if (member.state !== 'arriving') this.#show(member, 'update')
+  }
+
+  #show(member: Member, kind: 'listed' | 'join' | 'update'): void {
+    const state = member.reach === 'none' ? 'reconnecting' : 'connected'
+    member.state = state
+    this.#effects.push({ kind, member: member.id, state, presence: member.presence })
+  }
+
+  #reachChanged(member: Member, reach: Reach): void {
+    const before = member.reach
+    if (reach === before) return
+    member.reach = reach
+    if (member.hasSaidGoodbye && reach !== 'edge')
+      return void this.#effects.push({ kind: 'evict', member: member.id })
+    // Without the edge, the member cannot read the roster. Its answer also shows whether it still counts us as a member.
+    if (reach === 'link') this.#owed.add(member)
+    if (reach === 'none' || before === 'none') this.#update(member)
+  }
+
+  #departed(member: Member, hasLeft: boolean, nowMs: number): void {
+    // A visitor that sends a message and leaves at once still joins first, so that the message has a sender.
+    if (member.state === 'arriving' && hasLeft && this.#held.has(member.id)) this.#announce(member, 'join')
+    const wasAnnounced = member.state !== 'arriving'
+    member.state = 'left'
+    this.#count--
+    this.#ungreeted.delete(member)
+    this.#owed.delete(member)
+    if (!hasLeft || !wasAnnounced) return this.#forget(member, wasAnnounced)
+    this.#deadlines.set(member, nowMs + DEPARTED_GRACE_MS)
+    this.#effects.push({ kind: 'leave', member: member.id })
+  }
+
+  #forget(member: Member, emitsLeave = false): void {
+    this.#members.delete(member.id)
+    this.#deadlines.delete(member)
+    this.#endHold(member.id, 'not-in-room')
+    this.#effects.push({ kind: 'silenced', member: member.id })
+    if (emitsLeave) this.#effects.push({ kind: 'leave', member: member.id })
+    this.#effects.push({ kind: 'forgotten', member: member.id })
+  }
+
+  #expire(nowMs: number): void {
+    for (const [member, atMs] of [...this.#deadlines]) {
+      if (atMs > nowMs) continue
+      this.#deadlines.delete(member)
+      if (member.state === 'left') this.#forget(member)
+      else if (member.state === 'arriving' && this.#isLarge) {
+        this.#announce(member, 'join')
+        this.#askLate(member, nowMs)
+      } else {
+        if (member.state === 'arriving') this.#announce(member, 'join')
+        this.#owed.add(member)
+      }
+    }
+    for (const [id, held] of this.#held) if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
+  }
+
+  // ---- held messages -------------------------------------------------------------------------------------------------
+
+  #hold(id: string, message: Held, bytes: number, nowMs: number): void {
+    const state = this.stateOf(id)
+    if (state !== undefined && state !== 'arriving')
+      return void this.#effects.push({ kind: 'release', message })
+    if (this.#heldBytes + bytes > HELD_BYTES_MAX)
+      return void this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
+    const sinceMs = state === undefined ? nowMs : NEVER
+    const held = this.#held.get(id) ?? { messages: [], bytes: 0, sinceMs }
+    this.#held.set(id, held)
+    held.messages.push(message)
+    held.bytes += bytes
+    this.#heldBytes += bytes
+  }
+
+  /** Returns when we refuse the messages, unless the roster shows their sender first. */
+  #endOf({ sinceMs }: HeldMessages<Held>): number {
+    const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
+    return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
+  }
+
+  /** Releases the sender's messages, or refuses them for this reason. */
+  #endHold(id: string, reason?: Rejection): void {
+    const { messages = [], bytes = 0 } = this.#held.get(id) ?? {}
+    this.#held.delete(id)
+    this.#heldBytes -= bytes
+    for (const message of messages)
+      this.#effects.push(
+        reason === undefined ? { kind: 'release', message } : { kind: 'refuse', message, reason },
+      )
+  }
+
+  // ---- presence ------------------------------------------------------------------------------------------------------
+
+  get #isLarge(): boolean {
+    return this.#count >= SMALL_ROOM_PEERS_MAX
+  }
+
+  /** The number of members to whom the edge forwards each change of our presence. */
+  get #audience(): number {
+    return this.#isLarge ? this.#count : 0
+  }
+
+  #presence(member: Member, { version, presence, isQuestion }: ReceivedPresence): void {
+    const isFirst = member.version < 0
+    // Two members greet each other at the same time, so a first question has already crossed its answer.
+    if (isQuestion && !(isFirst && member.isGreeted)) this.#owed.add(member)
+    if (version <= member.version) return
+    member.version = version
+    member.hasSaidGoodbye = presence === null
+    if (presence === null) {
+      if (member.reach !== 'edge') this.#effects.push({ kind: 'evict', member: member.id })
+      return
+    }
+    member.presence = presence
+    // Until now, a deadline only meant that we lacked its presence, unless our own greeting has failed.
+    if (isFirst && member.isGreeted === false && !this.#isLarge) this.#owed.add(member)
+    if (isFirst) this.#deadlines.delete(member)
+    if (member.state === 'arriving') this.#announce(member, 'join')
+    else if (!isFirst || Object.keys(presence).length > 0) this.#update(member)
+  }
+
+  #retryLater(member: Member, nowMs: number): void {
+    member.isGreeted = false
+    this.#setRetry(member, nowMs)
+  }
+
+  #setRetry(member: Member, nowMs: number): void {
+    if (this.#deadlines.has(member)) return
+    this.#deadlines.set(member, nowMs + member.backoffMs)
+    member.backoffMs = Math.min(2 * member.backoffMs, RETRY_MAX_MS)
+  }
+
+  #askLate(member: Member, nowMs: number): void {
+    const isNeeded = member.version < 0 && this.#count < ASKING_MEMBERS_MAX && !this.#deadlines.has(member)
+    if (isNeeded) this.#deadlines.set(member, nowMs + ASKING_LATE_MS)
+  }
+
+  #sendPresence(nowMs: number): void {
+    if (!this.#hasEntered) return
+    const isLarge = this.#isLarge
+    for (const member of this.#ungreeted) {
+      member.isGreeted = !isLarge
+      if (isLarge) this.#askLate(member, nowMs)
+      else this.#owed.add(member)
+    }
+    this.#ungreeted.clear()
+    const change = this.#pacer.take(this.#audience, nowMs)
+    if (isLarge && (change?.isNew || !this.#isPublished)) this.#effects.push({ kind: 'publishPresence' })
+    this.#isPublished = isLarge
+    if (change !== undefined) this.#sendChange(change.isReliable)
+    for (const member of this.#owed) {
+      if (member.reach === 'none') continue
+      this.#owed.delete(member)
+      const lacksTheirs = member.version < 0
+      this.#effects.push({
+        kind: 'sendPresence',
+        member: member.id,
+        as: lacksTheirs ? 'question' : 'message',
+      })
+      if (lacksTheirs) this.#setRetry(member, nowMs)
+    }
+  }
+
+  #sendChange(isReliable: boolean): void {
+    for (const member of this.#members.values()) {
+      if (member.state === 'left' || (this.#isLarge && member.reach !== 'link')) continue
+      if (isReliable) this.#owed.add(member)
+      else if (member.reach !== 'none')
+        this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
+    }
+  }
+}

@@ -1,0 +1,59 @@
+// Settings of rooms, and their defaults.
+
+import type { Rate } from '../../base/token-bucket.ts'
+import { KIB } from '../../base/units.ts'
+import { type Given, integer, readSettings } from '../../edge/settings/setting-types.ts'
+import * as limits from './limits.ts'
+
+export interface RoomConfig {
+  readonly peersMax: number
+  readonly presenceTimeoutMs: number
+  readonly tokens: Rate
+  readonly bytes: Rate
+}
+
+export const DEFAULT_ROOM_CONFIG: RoomConfig = {
+  peersMax: limits.ROOM_PEERS_MAX,
+  presenceTimeoutMs: limits.PRESENCE_TIMEOUT_MS,
+  tokens: { perSecond: limits.TOKENS_PER_SECOND, burst: limits.TOKENS_BURST },
+  bytes: { perSecond: limits.BYTES_PER_SECOND, burst: limits.BYTES_BURST },
+}
+
+export const ROOM_SETTINGS = {
+  ROOM_PEERS_MAX: integer('members in one room. Above: `room-full`', {
+    otherwise: limits.ROOM_PEERS_MAX,
+    least: 1,
+    most: limits.ROOM_PEERS_CEILING,
+  }),
+  PRESENCE_TIMEOUT_MS: integer('how long a room keeps a member that stopped pinging, in ms', {
+    otherwise: limits.PRESENCE_TIMEOUT_MS,
+    least: 1_000,
+    most: 600_000,
+  }),
+  ROOM_TOKENS_PER_SECOND: integer(
+    'tokens that each socket can spend. A message costs one, each further frame in it 1/8, a broadcast 1/64 for each member',
+    { otherwise: limits.TOKENS_PER_SECOND, least: 1, most: 1_000_000 },
+  ),
+  ROOM_BYTES_PER_SECOND: integer('bytes that each socket can send', {
+    otherwise: limits.BYTES_PER_SECOND,
+    least: KIB,
+    most: 2 ** 30,
+  }),
+}
+
+export type RoomSettings = Given<typeof ROOM_SETTINGS>
+
+/** Throws RangeError naming the setting that is invalid. */
+export function roomConfig(given: RoomSettings): RoomConfig {
+  const settings = readSettings(ROOM_SETTINGS, given)
+  const { ROOM_TOKENS_PER_SECOND: perSecond, ROOM_BYTES_PER_SECOND: bytesPerSecond } = settings
+  return {
+    peersMax: settings.ROOM_PEERS_MAX,
+    presenceTimeoutMs: settings.PRESENCE_TIMEOUT_MS,
+    tokens: { perSecond, burst: perSecond * (limits.TOKENS_BURST / limits.TOKENS_PER_SECOND) },
+    bytes: {
+      perSecond: bytesPerSecond,
+      burst: bytesPerSecond * (limits.BYTES_BURST / limits.BYTES_PER_SECOND),
+    },
+  }
+}

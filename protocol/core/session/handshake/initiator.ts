@@ -1,0 +1,174 @@
+// The side that starts a handshake. It sends M1 and answers a good M2 with M3. The cheapest checks come first. The initiator says who it
+// is only after it knows that the responder is the peer it wants.
+
+import { equalBytes } from '../../base/bytes.ts'
+import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
+import { type Identity, isKeyOf } from '../../identity/keys.ts'
+import { type Binding, encodeBinding } from './channel-binding.ts'
+import { type Dropped, dropped } from './drops.ts'
+import { type BoxKeys, boxKeys, NONCE_0, wipe } from './key-schedule.ts'
+import { NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './labels.ts'
+import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1, writeM3 } from './layout.ts'
+import { type SecretKey, secretKey } from './secret-key.ts'
+import { eraseSession, makeSession, type Session } from './session.ts'
+
+/**
+ * A first message with its key. It is the same for every peer, so a client can send it to a whole room as it joins, and each member answers
+ * at once. Each answer leads to keys of its own.
+ */
+export interface Hello {
+  readonly m1: Uint8Array
+  readonly secret: SecretKey
+}
+
+export async function makeHello(suite: Suite): Promise<Hello> {
+  const secret = await secretKey(suite)
+  return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
+}
+
+/** A copy, because other handshakes use the hello too, and its owner may erase the key at any time. */
+function copyOf({ m1, secret }: Hello): Hello {
+  return { m1, secret: { ...secret, seed: secret.seed.slice() } }
+}
+
+export interface InitiatorOptions {
+  readonly identity: Identity
+  /** The PeerId of the other peer, as 32 bytes. */
+  readonly peer: Uint8Array
+  readonly binding: Binding
+  /** The hello that the peer already has. By default a new one is made. */
+  readonly hello?: Hello | undefined
+}
+
+export type InitiatorAnswer =
+  | { readonly kind: 'established'; readonly m3: Uint8Array; readonly session: Session }
+  /** The same M2 came again, because the M3 was lost. */
+  | { readonly kind: 'again'; readonly m3: Uint8Array }
+  | Dropped
+
+type State =
+  | { readonly kind: 'dialled'; readonly secret: SecretKey }
+  | { readonly kind: 'established'; readonly m2: Uint8Array; readonly m3: Uint8Array }
+  | { readonly kind: 'closed' }
+
+interface Opened {
+  readonly keys: BoxKeys
+  readonly h2: Uint8Array
+  readonly auth: Auth
+}
+
+/** Our proof of identity. Only the peer that we dialled gets it. */
+interface Proof {
+  readonly h3: Uint8Array
+  readonly signature: Uint8Array
+}
+
+export class Initiator {
+  /** Send this, and repeat it until an answer comes. */
+  readonly m1: Uint8Array
+  readonly #suite: Suite
+  readonly #dialling: InitiatorOptions
+  readonly #h1: Promise<Uint8Array>
+  #state: State
+
+  static async start(suite: Suite, dialling: InitiatorOptions): Promise<Initiator> {
+    const { peer } = dialling
+    if (peer.length !== SIZES.hash) throw new RangeError('a peer id has 32 bytes')
+    const [binding, { m1, secret }] = await Promise.all([
+      encodeBinding(suite.hash, dialling.binding),
+      dialling.hello ? copyOf(dialling.hello) : makeHello(suite),
+    ])
+    const h1 = suite.hash.sha256(NAME, binding, m1) // M1 can leave before this is known.
+    h1.catch(() => {}) // `receive` reports it.
+    return new Initiator(suite, { ...dialling, peer: peer.slice() }, m1, h1, secret)
+  }
+
+  private constructor(
+    suite: Suite,
+    dialling: InitiatorOptions,
+    m1: Uint8Array,
+    h1: Promise<Uint8Array>,
+    secret: SecretKey,
+  ) {
+    this.#suite = suite
+    this.#dialling = dialling
+    this.m1 = m1
+    this.#h1 = h1
+    this.#state = { kind: 'dialled', secret }
+  }
+
+  /** Never rejects, whatever the bytes are. */
+  async receive(bytes: Uint8Array): Promise<InitiatorAnswer> {
+    const state = this.#state
+    if (state.kind === 'established' && equalBytes(bytes, state.m2)) return { kind: 'again', m3: state.m3 }
+    const received = bytes.slice()
+    const m2 = readM2(received)
+    if (m2 === undefined) return dropped('malformed')
+    if (state.kind !== 'dialled') return dropped('unexpected')
+
+    const opened = await this.#open(m2, state.secret)
+    if ('kind' in opened) return opened
+    const { keys, h2, auth } = opened
+    const peer = await isKeyOf(this.#suite.hash, this.#dialling.peer, auth.publicKey)
+    // Verifies the peer's signature and makes ours at the same time. Ours is sent only if the peer's is valid.
+    const [good, proof] = peer
+      ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
+      : [false, undefined]
+    if (!good || proof === undefined) {
+      wipe(keys.initiator, keys.master)
+      return dropped(peer ? 'signature' : 'wrong-peer')
+    }
+    const { m3, session } = await this.#answer(opened, proof)
+    // Another message may have been received meanwhile. The first valid answer counts.
+    if (this.#state !== state) {
+      eraseSession(session)
+      return dropped('unexpected')
+    }
+    wipe(state.secret.seed)
+    this.#state = { kind: 'established', m2: received, m3 }
+    return { kind: 'established', m3, session }
+  }
+
+  /** Erases the remaining secrets. */
+  close(): void {
+    if (this.#state.kind === 'dialled') wipe(this.#state.secret.seed)
+    this.#state = { kind: 'closed' }
+  }
+
+  async #open(m2: M2, secret: SecretKey): Promise<Opened | Dropped> {
+    const { hash, aead } = this.#suite
+    const [sharedSecret, h2] = await Promise.all([
+      secret.pair.decapsulate(m2.ciphertext),
+      this.#h1.then((h1) => hash.sha256(h1, m2.covered)),
+    ])
+    if (sharedSecret === undefined) return dropped('not-a-key')
+    const keys = await boxKeys(hash, sharedSecret, h2)
+    const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
+    wipe(sharedSecret, keys.responder)
+    if (content !== undefined) return { keys, h2, auth: readAuth(content) }
+    wipe(keys.initiator, keys.master)
+    return dropped('unopened')
+  }
+
+  /** Checks the signature over this transcript. */
+  #isSigned({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
+    return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, concat([h2, publicKey]), signature)
+  }
+
+  async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {
+    const { key } = this.#dialling.identity
+    const h3 = await this.#suite.hash.sha256(h2, m2.box)
+    return { h3, signature: await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey])) }
+  }
+
+  async #answer({ keys }: Opened, { h3, signature }: Proof) {
+    const { hash, aead } = this.#suite
+    const { identity, peer } = this.#dialling
+    const content = writeAuth({ publicKey: identity.key.publicKey, signature })
+    const box = await (await aead.key(keys.initiator)).seal(NONCE_0, h3, content)
+    wipe(keys.initiator)
+    const h4 = await hash.sha256(h3, box)
+    const session = await makeSession(hash, keys.master, h4, { role: 'initiator', peer })
+    return { m3: writeM3(box), session }
+  }
+}

@@ -1,0 +1,102 @@
+// The layouts of handshake messages. Each has one length and one encoding, and reserved bytes are
+// zero. Other bytes are rejected before any cryptography.
+
+import { equalBytes, utf8 } from '../../base/bytes.ts'
+import { concat, SIZES } from '../../crypto/suite.ts'
+
+const MAGIC = utf8('WPH1')
+const NO_FLAGS = 0
+export const RANDOM_BYTES = 32
+export const LINK_ID_BYTES = 16
+export const HANDSHAKE_MAC_BYTES = SIZES.hash
+
+export const TYPE = { m1: 1, m2: 2, m3: 3, join: 4, accept: 5 } as const
+export type MessageType = keyof typeof TYPE
+
+export const HEAD = MAGIC.length + 2 // magic ‖ type ‖ flags
+const BOX = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
+
+/** Number of bytes at the start that a hash or MAC covers. */
+export const COVERED = {
+  m2: HEAD + RANDOM_BYTES + SIZES.kemCiphertext, // by h2, before the box: 1158
+  m3: HEAD, // before the box: 6
+  join: HEAD + 2 + LINK_ID_BYTES + RANDOM_BYTES, // by the MAC: 56
+  accept: HEAD + 2 + LINK_ID_BYTES + RANDOM_BYTES, // 56
+} as const
+
+export const LENGTH = {
+  m1: HEAD + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
+  m2: COVERED.m2 + BOX, // 6435
+  m3: COVERED.m3 + BOX, // 5283
+  join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
+  accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
+} as const
+
+/** Returns the type of a message by its length and first bytes. Undefined for other messages. */
+export function typeOf(bytes: Uint8Array): MessageType | undefined {
+  const type = (Object.keys(TYPE) as MessageType[]).find((name) => TYPE[name] === bytes[MAGIC.length])
+  return type !== undefined && isMessage(type, bytes) ? type : undefined
+}
+
+export function isMessage(type: MessageType, bytes: Uint8Array): boolean {
+  return (
+    bytes.length === LENGTH[type] &&
+    equalBytes(bytes.subarray(0, MAGIC.length), MAGIC) &&
+    bytes[MAGIC.length] === TYPE[type] &&
+    bytes[MAGIC.length + 1] === NO_FLAGS
+  )
+}
+
+export function head(type: MessageType): Uint8Array {
+  return concat([MAGIC, Uint8Array.of(TYPE[type], NO_FLAGS)])
+}
+
+export function writeM1(random: Uint8Array, publicKey: Uint8Array): Uint8Array {
+  return concat([head('m1'), random, publicKey])
+}
+
+/** Returns the key. */
+export function readM1(bytes: Uint8Array): Uint8Array | undefined {
+  return isMessage('m1', bytes) ? bytes.subarray(HEAD + RANDOM_BYTES) : undefined
+}
+
+export interface M2 {
+  readonly ciphertext: Uint8Array
+  readonly covered: Uint8Array
+  readonly box: Uint8Array
+}
+
+export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Array {
+  return concat([head('m2'), random, ciphertext])
+}
+
+export function readM2(bytes: Uint8Array): M2 | undefined {
+  if (!isMessage('m2', bytes)) return undefined
+  const covered = bytes.subarray(0, COVERED.m2)
+  return { ciphertext: covered.subarray(HEAD + RANDOM_BYTES), covered, box: bytes.subarray(COVERED.m2) }
+}
+
+export function writeM3(box: Uint8Array): Uint8Array {
+  return concat([head('m3'), box])
+}
+
+/** Returns the box. */
+export function readM3(bytes: Uint8Array): Uint8Array | undefined {
+  return isMessage('m3', bytes) ? bytes.subarray(COVERED.m3) : undefined
+}
+
+/** The content of a box: a public key, and its signature. */
+export interface Auth {
+  readonly publicKey: Uint8Array
+  readonly signature: Uint8Array
+}
+
+export function writeAuth({ publicKey, signature }: Auth): Uint8Array {
+  return concat([publicKey, signature])
+}
+
+/** The content always has the right length, because the box has. */
+export function readAuth(bytes: Uint8Array): Auth {
+  const at = SIZES.signaturePublicKey
+  return { publicKey: bytes.slice(0, at), signature: bytes.slice(at) }
+}

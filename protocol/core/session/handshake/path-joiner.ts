@@ -1,0 +1,164 @@
+// Adds paths to a link without another handshake: each peer sends a MAC with the link's keys over the binding of the new channel. The
+// initiator uses even path numbers and the responder odd ones, each number once. So records of different paths never share a key.
+
+import { equalBytes, Reader } from '../../base/bytes.ts'
+import { equalMacs } from '../../crypto/equal-macs.ts'
+import { concat, type Suite } from '../../crypto/suite.ts'
+import { type Binding, encodeBinding } from './channel-binding.ts'
+import { type Dropped, dropped } from './drops.ts'
+import { expand, takeSecret, wipe } from './key-schedule.ts'
+import { PATH_ACCEPT, PATH_JOIN } from './labels.ts'
+import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
+import { other, type Role, type Session } from './session.ts'
+
+/** The path of the handshake. */
+export const FIRST_PATH = 0
+const PATH_MAX = 0xffff
+/** Channels whose last join is remembered. Older numbers are rejected on all other channels. */
+const CHANNELS_MAX = 8
+
+/** The part of a session that joins need. */
+export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
+
+export type JoinAnswer =
+  /** `again`: the same join came again, because the answer was lost. */
+  | {
+      readonly kind: 'accepted'
+      readonly accept: Uint8Array
+      readonly path: number
+      readonly again: boolean
+    }
+  | Dropped
+
+/** A join that waits for the peer's answer. */
+export interface Join {
+  readonly path: number
+  /** Send this, and repeat it until an answer comes. */
+  readonly message: Uint8Array
+  /** Whatever the bytes are, this resolves. */
+  receive(bytes: Uint8Array): Promise<{ readonly kind: 'joined'; readonly path: number } | Dropped>
+}
+
+interface Accepted {
+  readonly channel: Uint8Array
+  readonly path: number
+  readonly join: Uint8Array
+  readonly accept: Uint8Array
+}
+
+export class PathJoiner {
+  readonly #suite: Suite
+  readonly #link: Omit<Joinable, 'paths'>
+  #key: Uint8Array | undefined
+  #next: number
+  /** The last join of each channel. Channels that are joined at the same time may be accepted in any order. */
+  #accepted: readonly Accepted[] = []
+  /** Numbers up to this one are rejected on channels that are not in `accepted`. */
+  #over = FIRST_PATH
+
+  /** Takes the session's path secret. */
+  constructor(suite: Suite, session: Joinable) {
+    this.#suite = suite
+    this.#link = { role: session.role, link: session.link.slice() }
+    this.#key = takeSecret(session.paths)
+    this.#next = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
+  }
+
+  /** Returns undefined if the link is closed, or has used all its path numbers. */
+  async start(binding: Binding): Promise<Join | undefined> {
+    const path = this.#next
+    if (path > PATH_MAX) return undefined
+    this.#next += 2
+    const channel = await encodeBinding(this.#suite.hash, binding)
+    const covered = coveredJoining('join', path, this.#link.link, this.#suite.random(RANDOM_BYTES))
+    const made = await this.#mac(PATH_JOIN, this.#link.role, channel, covered)
+    if (made === undefined) return undefined
+    const message = concat([covered, made])
+    const receive = async (bytes: Uint8Array) => {
+      const accept = readJoining('accept', bytes.slice())
+      if (accept === undefined) return dropped('malformed')
+      if (accept.path !== path || !equalBytes(accept.link, this.#link.link)) return dropped('unexpected')
+      const mac = await this.#mac(PATH_ACCEPT, this.#link.role, channel, message, accept.covered)
+      if (mac === undefined || !equalMacs(mac, accept.mac)) return dropped('mac')
+      return { kind: 'joined' as const, path }
+    }
+    return { path, message, receive }
+  }
+
+  /** Whatever the bytes are, this resolves. */
+  async receive(bytes: Uint8Array, binding: Binding): Promise<JoinAnswer> {
+    const received = bytes.slice()
+    const join = readJoining('join', received)
+    if (join === undefined) return dropped('malformed')
+    if (!equalBytes(join.link, this.#link.link)) return dropped('unexpected')
+    const joiner = other(this.#link.role)
+    if (join.path % 2 !== (joiner === 'initiator' ? 0 : 1)) return dropped('unexpected')
+    const channel = await encodeBinding(this.#suite.hash, binding)
+    const mac = await this.#mac(PATH_JOIN, joiner, channel, join.covered)
+    if (mac === undefined || !equalMacs(mac, join.mac)) return dropped('mac')
+    const before = this.#on(channel)
+    if (before !== undefined && equalBytes(received, before.join))
+      return { kind: 'accepted', accept: before.accept, path: before.path, again: true }
+
+    const covered = coveredJoining('accept', join.path, this.#link.link, this.#suite.random(RANDOM_BYTES))
+    const proof = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
+    if (proof === undefined) return dropped('unexpected')
+    const accept = concat([covered, proof])
+    // Checked after the awaits, so that only one of two simultaneous joins gets the number.
+    if (join.path <= (this.#on(channel)?.path ?? this.#over)) return dropped('replayed')
+    if (this.#accepted.some(({ path }) => path === join.path)) return dropped('replayed')
+    this.#remember({ channel, path: join.path, join: received, accept })
+    return { kind: 'accepted', accept, path: join.path, again: false }
+  }
+
+  #on(channel: Uint8Array): Accepted | undefined {
+    return this.#accepted.find((accepted) => equalBytes(accepted.channel, channel))
+  }
+
+  #remember(latest: Accepted): void {
+    const others = this.#accepted.filter((accepted) => !equalBytes(accepted.channel, latest.channel))
+    const all = [...others, latest]
+    for (const { path } of all.slice(0, -CHANNELS_MAX)) this.#over = Math.max(this.#over, path)
+    this.#accepted = all.slice(-CHANNELS_MAX)
+  }
+
+  close(): void {
+    wipe(this.#key)
+    this.#key = undefined
+  }
+
+  /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
+  async #mac(label: Uint8Array, joiner: Role, ...parts: readonly Uint8Array[]) {
+    const { hash } = this.#suite
+    if (this.#key === undefined) return undefined
+    const key = await expand(hash, this.#key, label, Uint8Array.of(joiner === 'initiator' ? 0 : 1))
+    const mac = await hash.hmac(key, ...parts)
+    wipe(key)
+    return this.#key === undefined ? undefined : mac
+  }
+}
+
+/** A join and its answer have the same layout. */
+interface Joining {
+  readonly path: number
+  readonly link: Uint8Array
+  readonly covered: Uint8Array
+  readonly mac: Uint8Array
+}
+
+export function coveredJoining(
+  type: 'join' | 'accept',
+  path: number,
+  link: Uint8Array,
+  random: Uint8Array,
+): Uint8Array {
+  return concat([head(type), Uint8Array.of(path >>> 8, path), link, random])
+}
+
+export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): Joining | undefined {
+  if (!isMessage(type, bytes)) return undefined
+  const reader = new Reader(bytes.subarray(HEAD))
+  const path = reader.u16()
+  const link = reader.bytes(LINK_ID_BYTES)
+  return { path, link, covered: bytes.subarray(0, COVERED[type]), mac: bytes.subarray(COVERED[type]) }
+}

@@ -1,0 +1,126 @@
+// The side that answers a handshake. It answers M1 with M2, and a good M3 proves who the initiator is. Nothing is proven before, so the
+// host's `admits` limits how many first messages are answered.
+
+import { equalBytes } from '../../base/bytes.ts'
+import { concat, type Suite } from '../../crypto/suite.ts'
+import { type Identity, peerIdOf } from '../../identity/keys.ts'
+import { type Binding, encodeBinding } from './channel-binding.ts'
+import { type Dropped, dropped } from './drops.ts'
+import { type BoxKeys, boxKeys, NONCE_0, wipe } from './key-schedule.ts'
+import { NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './labels.ts'
+import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
+import { makeSession, type Session } from './session.ts'
+
+export interface ResponderOptions {
+  readonly identity: Identity
+  readonly binding: Binding
+  /** Returns false if no handshake can be answered now. Called before any public-key operation. */
+  readonly admits?: () => boolean
+}
+
+export type ResponderAnswer =
+  /** Also if the same M1 comes again, because the M2 was lost. */
+  | { readonly kind: 'answer'; readonly m2: Uint8Array }
+  | { readonly kind: 'established'; readonly session: Session }
+  | Dropped
+
+interface Answered {
+  readonly kind: 'answered'
+  readonly m1: Uint8Array
+  readonly m2: Uint8Array
+  readonly h3: Uint8Array
+  readonly keys: BoxKeys
+}
+
+type State = { readonly kind: 'listening' } | Answered | { readonly kind: 'closed' }
+
+export class Responder {
+  readonly #suite: Suite
+  readonly #answering: ResponderOptions
+  readonly #binding: Uint8Array
+  #state: State = { kind: 'listening' }
+
+  static async listen(suite: Suite, answering: ResponderOptions): Promise<Responder> {
+    return new Responder(suite, answering, await encodeBinding(suite.hash, answering.binding))
+  }
+
+  private constructor(suite: Suite, answering: ResponderOptions, binding: Uint8Array) {
+    this.#suite = suite
+    this.#answering = answering
+    this.#binding = binding
+  }
+
+  /** Never rejects, whatever the bytes are. */
+  async receive(bytes: Uint8Array): Promise<ResponderAnswer> {
+    const received = bytes.slice()
+    const box = readM3(received)
+    return box === undefined ? this.#receiveM1(received) : this.#receiveM3(box)
+  }
+
+  /** Erases the remaining secrets. */
+  close(): void {
+    if (this.#state.kind === 'answered') wipe(this.#state.keys.initiator, this.#state.keys.master)
+    this.#state = { kind: 'closed' }
+  }
+
+  async #receiveM1(received: Uint8Array): Promise<ResponderAnswer> {
+    const state = this.#state
+    const publicKey = readM1(received)
+    if (publicKey === undefined) return dropped('malformed')
+    if (state.kind === 'answered' && equalBytes(received, state.m1)) return { kind: 'answer', m2: state.m2 }
+    if (state.kind !== 'listening') return dropped('unexpected')
+    const { hash, kem } = this.#suite
+    if (this.#answering.admits?.() === false) return dropped('rate-limited')
+
+    const [made, h1] = await Promise.all([
+      kem.encapsulate(publicKey),
+      hash.sha256(NAME, this.#binding, received),
+    ])
+    if (made === undefined) return dropped('not-a-key')
+    const front = coveredM2(this.#suite.random(RANDOM_BYTES), made.ciphertext)
+    const h2 = await hash.sha256(h1, front)
+    const [keys, content] = await Promise.all([boxKeys(hash, made.sharedSecret, h2), this.#proof(h2)])
+    wipe(made.sharedSecret)
+    const box = await (await this.#suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)
+    wipe(keys.responder)
+    const m2 = concat([front, box])
+    const h3 = await hash.sha256(h2, box)
+    // Another M1 may have been answered meanwhile. The first one counts.
+    if (this.#state !== state) {
+      wipe(keys.initiator, keys.master)
+      return dropped('unexpected')
+    }
+    this.#state = { kind: 'answered', m1: received, m2, h3, keys }
+    return { kind: 'answer', m2 }
+  }
+
+  async #proof(h2: Uint8Array): Promise<Uint8Array> {
+    const { identity } = this.#answering
+    const { publicKey } = identity.key
+    const signature = await identity.key.sign(SIGN_RESPONDER, concat([h2, publicKey]))
+    return writeAuth({ publicKey, signature })
+  }
+
+  async #receiveM3(box: Uint8Array): Promise<ResponderAnswer> {
+    const state = this.#state
+    if (state.kind !== 'answered') return dropped('unexpected')
+    const { hash, aead, signatures } = this.#suite
+    const { h3, keys } = state
+    const content = await (await aead.key(keys.initiator)).open(NONCE_0, h3, box)
+    if (content === undefined) return dropped('unopened')
+    const auth = readAuth(content)
+    const peer = await peerIdOf(hash, auth.publicKey)
+    const signed = concat([h3, auth.publicKey])
+    const [good, h4] = await Promise.all([
+      signatures.verify(auth.publicKey, SIGN_INITIATOR, signed, auth.signature),
+      hash.sha256(h3, box),
+    ])
+    if (!good) return dropped('signature')
+    // Another M3 may have finished the handshake meanwhile.
+    if (this.#state !== state) return dropped('unexpected')
+    this.#state = { kind: 'closed' }
+    wipe(keys.initiator)
+    const session = await makeSession(hash, keys.master, h4, { role: 'responder', peer })
+    return { kind: 'established', session }
+  }
+}

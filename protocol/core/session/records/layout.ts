@@ -1,0 +1,53 @@
+// A record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The first eight bytes are authenticated, not encrypted.
+
+import { SIZES } from '../../crypto/suite.ts'
+import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
+
+export const HEADER_BYTES = 8
+export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
+/** The buffer of a record has this many free bytes in front. A relayed frame's header goes there, so the record is not copied. */
+export const RECORD_FRONT_BYTES = PAYLOAD_AT
+export const SEQUENCE_MAX = 2 ** 48 - 1
+
+/** Numbers are never reused. Handshake messages begin with 'W' (0x57), which is no record type. */
+export const RECORD = {
+  data: 0x01, // link frames
+  rekeyOffer: 0x02, // an X-Wing public key
+  rekeyAnswer: 0x03, // a ciphertext to it
+  rekeyDone: 0x04, // empty: the first record with the new keys, from each side
+} as const
+export type RecordType = keyof typeof RECORD
+
+export interface Header {
+  readonly type: RecordType
+  readonly epoch: number
+  readonly sequence: number
+}
+
+export function writeHeader({ type, epoch, sequence }: Header): Uint8Array {
+  const bytes = new Uint8Array(HEADER_BYTES)
+  const view = new DataView(bytes.buffer)
+  view.setUint8(0, RECORD[type])
+  view.setUint8(1, epoch)
+  view.setUint16(2, Math.floor(sequence / 2 ** 32))
+  view.setUint32(4, sequence % 2 ** 32)
+  return bytes
+}
+
+/** Returns undefined if the record is too short, or its type is unknown. */
+export function readHeader(bytes: Uint8Array): Header | undefined {
+  if (bytes.length < OVERHEAD_BYTES) return undefined
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const number = view.getUint8(0)
+  const type = (Object.keys(RECORD) as RecordType[]).find((name) => RECORD[name] === number)
+  if (type === undefined) return undefined
+  return { type, epoch: view.getUint8(1), sequence: view.getUint16(2) * 2 ** 32 + view.getUint32(4) }
+}
+
+/** As in TLS: the sequence number, XORed into the end of the IV. */
+export function nonceOf(iv: Uint8Array, header: Uint8Array): Uint8Array {
+  const nonce = iv.slice()
+  for (let i = 0; i < 6; i++)
+    nonce[SIZES.nonce - 6 + i] = (nonce[SIZES.nonce - 6 + i] ?? 0) ^ (header[2 + i] ?? 0)
+  return nonce
+}

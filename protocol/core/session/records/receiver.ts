@@ -1,0 +1,203 @@
+// Decrypts records: finds the keys of each, checks its number, and keeps old keys for records that
+// are still on their way. Nothing changes before a record is authenticated.
+
+import type { Suite } from '../../crypto/suite.ts'
+import type { RecordDrop } from './drops.ts'
+import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
+import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from './layout.ts'
+
+/** Old keys are erased after this time. No record takes longer, on any path. */
+export const OLD_EPOCH_MS = 30_000
+
+export interface OpenedRecord {
+  readonly kind: 'opened'
+  readonly type: RecordType
+  readonly body: Uint8Array
+  /** True for the first record with a new secret. It proves that the peer has the secret, too. */
+  readonly renewed: boolean
+}
+
+export interface DroppedRecord {
+  readonly kind: 'drop'
+  readonly reason: RecordDrop
+}
+
+const drop = (reason: RecordDrop): DroppedRecord => ({ kind: 'drop', reason })
+
+interface Old {
+  readonly keys: EpochKeys
+  readonly untilMs: number
+}
+
+/**
+ * Keys that may open a record. `chain`: the steps from known keys to them, empty for known keys.
+ * `after`: the old keys from which the chain starts, if their generation is over.
+ */
+interface Candidate {
+  readonly keys: EpochKeys
+  readonly chain: readonly EpochKeys[]
+  readonly after?: Old
+}
+
+export class RecordReceiver {
+  readonly #suite: Suite
+  readonly #next = new Map<number, number>()
+  readonly #windows = new Map<number, ReplayWindow>()
+  #keys: EpochKeys
+  #old: readonly Old[] = []
+  #fresh: EpochKeys | undefined
+
+  constructor(suite: Suite, secret: Uint8Array) {
+    this.#suite = suite
+    this.#keys = new EpochKeys(secret, 0, 0)
+  }
+
+  /** True while the peer has not used a new secret. */
+  get awaiting(): boolean {
+    return this.#fresh !== undefined
+  }
+
+  /** When the next old keys are erased. */
+  get wakeAtMs(): number | undefined {
+    return this.#old.length === 0 ? undefined : Math.min(...this.#old.map(({ untilMs }) => untilMs))
+  }
+
+  /** Call this for one record at a time. Never rejects, whatever the bytes are. */
+  async open(
+    channel: number,
+    ordered: boolean,
+    record: Uint8Array,
+    nowMs: number,
+  ): Promise<OpenedRecord | DroppedRecord> {
+    this.sweep(nowMs)
+    const header = readHeader(record)
+    if (header === undefined) return drop('malformed')
+    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) return drop('out-of-order')
+    const candidate = await this.#find(header.epoch)
+    if (candidate === undefined) return drop('epoch')
+    const { key, iv } = await candidate.keys.channel(this.#suite, channel)
+    const front = record.subarray(0, HEADER_BYTES)
+    const body = await key.open(nonceOf(iv, front), front, record.subarray(HEADER_BYTES))
+    if (body === undefined) {
+      for (const keys of candidate.chain) if (keys !== this.#fresh) keys.erase()
+      return drop('unopened')
+    }
+    const renewed = candidate.keys.generation > this.#keys.generation
+    if (candidate.after === undefined) this.#move(candidate.chain, nowMs)
+    else this.#remember(candidate.chain, candidate.after)
+    if (!this.#isNew(channel, ordered, header)) return drop('replayed')
+    return { kind: 'opened', type: header.type, body, renewed }
+  }
+
+  /** Takes over a new secret, which the peer may use from now on. */
+  renew(secret: Uint8Array): void {
+    this.#fresh = new EpochKeys(secret, this.#keys.generation + 1, 0)
+  }
+
+  sweep(nowMs: number): void {
+    for (const { keys, untilMs } of this.#old) if (nowMs >= untilMs) keys.erase()
+    this.#old = this.#old.filter(({ untilMs }) => nowMs < untilMs)
+  }
+
+  erase(): void {
+    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)]) keys?.erase()
+    this.#old = []
+    this.#fresh = undefined
+  }
+
+  async #find(byte: number): Promise<Candidate | undefined> {
+    const had = [this.#keys, ...this.#old.map(({ keys }) => keys)].find((keys) => keys.byte === byte)
+    if (had !== undefined) return { keys: had, chain: [] }
+    const ahead = this.#keys.stepsTo(byte)
+    if (ahead !== undefined) return ahead > STEPS_AHEAD_MAX ? undefined : this.#walk(this.#keys, ahead, [])
+    const beyond = this.#fresh?.stepsTo(byte)
+    if (this.#fresh !== undefined && beyond !== undefined && beyond <= STEPS_AHEAD_MAX)
+      return this.#walk(this.#fresh, beyond, [this.#fresh])
+    return this.#findLate(byte)
+  }
+
+  /** One channel may deliver records of the new generation before another has delivered the last steps of the old one. */
+  async #findLate(byte: number): Promise<Candidate | undefined> {
+    const after = this.#old.find(({ keys }) => keys.stepsTo(byte) !== undefined)
+    if (after === undefined || after.keys.generation === this.#keys.generation) return undefined
+    const steps = after.keys.stepsTo(byte) ?? 0
+    return steps > STEPS_AHEAD_MAX ? undefined : { ...(await this.#walk(after.keys, steps, [])), after }
+  }
+
+  async #walk(from: EpochKeys, steps: number, first: readonly EpochKeys[]): Promise<Candidate> {
+    const chain = [...first]
+    let keys = from
+    for (let step = 0; step < steps; step++) {
+      keys = await keys.next(this.#suite.hash)
+      chain.push(keys)
+    }
+    return { keys, chain }
+  }
+
+  /** The sender uses the last keys of the chain. All others are old now. */
+  #move(chain: readonly EpochKeys[], nowMs: number): void {
+    const latest = chain.at(-1)
+    if (latest === undefined) return
+    const passed = [...chain.slice(0, -1).reverse(), this.#keys]
+    const old = [...passed.map((keys) => ({ keys, untilMs: nowMs + OLD_EPOCH_MS })), ...this.#old]
+    this.#keep(old)
+    if (latest.generation > this.#keys.generation) this.#fresh = undefined
+    this.#keys = latest
+  }
+
+  /** Late steps of an old generation are kept as long as the keys before them. */
+  #remember(chain: readonly EpochKeys[], after: Old): void {
+    const at = this.#old.indexOf(after)
+    const late = chain.map((keys) => ({ keys, untilMs: after.untilMs })).reverse()
+    this.#keep([...this.#old.slice(0, at), ...late, ...this.#old.slice(at)])
+  }
+
+  /** Keeps the newest keys, as many as a header can distinguish. */
+  #keep(old: readonly Old[]): void {
+    for (const { keys } of old.slice(EPOCHS_BEHIND_MAX)) keys.erase()
+    this.#old = old.slice(0, EPOCHS_BEHIND_MAX)
+  }
+
+  #isNew(channel: number, ordered: boolean, { sequence }: Header): boolean {
+    if (ordered) {
+      this.#next.set(channel, sequence + 1)
+      return true
+    }
+    const window = this.#windows.get(channel) ?? new ReplayWindow()
+    this.#windows.set(channel, window)
+    return window.take(sequence)
+  }
+}
+
+/** Relays and data channels reorder by far less. A record that is later than this counts as lost. */
+export const WINDOW = 1024
+const WORD = 32
+
+/** Remembers which sequence numbers arrived: the highest, and one bit for each of those just below it. */
+export class ReplayWindow {
+  readonly #bits = new Uint32Array(WINDOW / WORD)
+  #highest = -1
+
+  /** Returns true the first time for each number. Call it only after the record was authenticated. */
+  take(sequence: number): boolean {
+    if (sequence <= this.#highest - WINDOW) return false
+    this.#advance(sequence)
+    const word = Math.floor(sequence / WORD) % this.#bits.length
+    const bit = 1 << (sequence % WORD)
+    const had = this.#bits[word] ?? 0
+    if ((had & bit) !== 0) return false
+    this.#bits[word] = had | bit
+    return true
+  }
+
+  /** Forgets the numbers whose places the new ones take. */
+  #advance(sequence: number): void {
+    if (sequence <= this.#highest) return
+    const from = sequence - this.#highest > WINDOW ? sequence - WINDOW + 1 : this.#highest + 1
+    for (let passed = from; passed <= sequence; passed++) {
+      const word = Math.floor(passed / WORD) % this.#bits.length
+      this.#bits[word] = (this.#bits[word] ?? 0) & ~(1 << (passed % WORD))
+    }
+    this.#highest = sequence
+  }
+}

@@ -1,0 +1,142 @@
+// Encrypts and decrypts everything that a link sends after its handshake, on all its paths. Calls
+// are queued, so records leave in the order of the calls.
+
+import type { Suite } from '../../crypto/suite.ts'
+import { takeSecret, wipe } from '../handshake/key-schedule.ts'
+import type { Session } from '../handshake/session.ts'
+import type { RecordType } from './layout.ts'
+import { type DroppedRecord, type OpenedRecord, RecordReceiver } from './receiver.ts'
+import { RecordSender } from './sender.ts'
+
+/**
+ * Part of a path with its own keys and sequence numbers. A record does not name its channel. The receiver knows where it arrived.
+ * `ordered`: true only for channels that are reliable and in order.
+ */
+export interface RecordChannel {
+  readonly path: number
+  readonly lane: number
+  readonly ordered: boolean
+}
+
+const PATH_MAX = 0xffff
+const LANE_MAX = 0xff
+
+/** The secrets of a new generation. The record layer takes them over. */
+export interface Traffic {
+  readonly send: Uint8Array
+  readonly receive: Uint8Array
+}
+
+export class RecordLayer {
+  readonly #sending: RecordSender
+  readonly #receiving: RecordReceiver
+  readonly #over = new Set<number>()
+  #seals: Promise<unknown> = Promise.resolve()
+  #opens: Promise<unknown> = Promise.resolve()
+  #waiting: Uint8Array | undefined
+  #closed = false
+  #bytes = 0
+
+  /** Takes over the session's traffic secrets, so a session has one record layer. */
+  constructor(suite: Suite, session: Pick<Session, 'send' | 'receive'>) {
+    this.#sending = new RecordSender(suite, takeSecret(session.send))
+    this.#receiving = new RecordReceiver(suite, takeSecret(session.receive))
+  }
+
+  /** Bytes sent and received since the last new secret. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  /** True if both sides use the newest secret, as far as we know. */
+  get settled(): boolean {
+    return !this.#receiving.awaiting && this.#waiting === undefined
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#receiving.wakeAtMs
+  }
+
+  /** Encrypts a record. Rejects if the link or the path is closed. Do not change `body` before the promise settles. */
+  seal(channel: RecordChannel, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
+    const number = numberOf(channel)
+    const sealed = this.#seals.then(() => {
+      if (this.#closed || this.#over.has(channel.path)) throw new TypeError('this link or path is closed')
+      this.#bytes += body.length
+      return this.#sending.seal(number, type, body, nowMs)
+    })
+    this.#seals = sealed.catch(() => undefined)
+    return sealed
+  }
+
+  /** Decrypts a record. Never rejects, whatever the bytes are. Do not change them before the promise resolves. */
+  open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | DroppedRecord> {
+    const number = numberOf(channel)
+    // Copied if it is a small part of a large message, which would otherwise stay in memory.
+    const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
+    const opened = this.#opens.then(async (): Promise<OpenedRecord | DroppedRecord> => {
+      if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
+      const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
+      if (result.kind === 'opened') this.#bytes += result.body.length
+      if (result.kind === 'opened' && result.renewed) this.#sendUnderFresh()
+      return result
+    })
+    this.#opens = opened.catch(() => undefined)
+    return opened
+  }
+
+  /**
+   * Starts a new generation. `peerHasIt`: sends with it at once. Otherwise when the peer has used it. Call this only while `settled` is
+   * true.
+   */
+  renew(traffic: Traffic, peerHasIt: boolean): void {
+    if (this.#closed || !this.settled) {
+      wipe(traffic.send, traffic.receive)
+      throw new TypeError('the link is closed, or a key update is pending')
+    }
+    this.#receiving.renew(traffic.receive)
+    this.#waiting = traffic.send
+    this.#bytes = 0
+    if (peerHasIt) this.#sendUnderFresh()
+  }
+
+  /** Stops all records of a path. Path numbers are never used again. */
+  closePath(path: number): void {
+    this.#over.add(path)
+  }
+
+  /** Erases old keys. Call this at `wakeAtMs`. */
+  sweep(nowMs: number): Promise<void> {
+    const swept = this.#opens.then(() => this.#receiving.sweep(nowMs))
+    this.#opens = swept
+    return swept
+  }
+
+  /** Rejects new calls at once, and erases the keys after those in progress. */
+  close(): void {
+    this.#closed = true
+    this.#seals = this.#seals.then(() => this.#sending.erase())
+    this.#opens = this.#opens.then(() => this.#receiving.erase())
+    wipe(this.#waiting)
+    this.#waiting = undefined
+  }
+
+  get closed(): boolean {
+    return this.#closed
+  }
+
+  #sendUnderFresh(): void {
+    const secret = this.#waiting
+    this.#waiting = undefined
+    if (secret === undefined) return
+    // Queued, so that the keys do not change while a record is being encrypted.
+    this.#seals = this.#seals.then(() => this.#sending.renew(secret))
+  }
+}
+
+function numberOf({ path, lane }: RecordChannel): number {
+  const good = (value: number, most: number) => Number.isInteger(value) && value >= 0 && value <= most
+  if (!good(path, PATH_MAX) || !good(lane, LANE_MAX))
+    throw new RangeError(`there is no channel ${lane} of a path ${path}`)
+  return path * 256 + lane
+}

@@ -1,0 +1,194 @@
+// Chooses between a working WebRTC path and the relay. A comparison pings both at the same moment, so a busy page delays both alike.
+// Pings on the relay cost money: a link sends none while it is nearly idle, or while the relay could not win. See README.md beside this file.
+
+import type { PathName } from '../../link/path.ts'
+import { silentAfterMs } from '../../link/silence.ts'
+import {
+  BULK_BYTES_PER_SECOND,
+  CHEAPER_WITHIN_MS,
+  COMPARE_AFTER_MESSAGES,
+  COMPARE_EVERY_MS,
+  COMPARE_OFTEN_MS,
+  COMPARE_SOON_MS,
+  COMPARE_TIMEOUT_MS,
+  LOSS_COMPARISONS,
+  LOSS_PERCENT_MS,
+  MOVE_GAIN,
+  MOVE_GAIN_MS,
+  MOVE_WINS,
+  RETRANSMITTED_MS,
+} from './limits.ts'
+
+type PerPath = Record<PathName, number>
+
+/** Returns the cents per GB of each path. A relay that costs `Infinity` is used only while WebRTC does not work. */
+export type PathPrices = () => Readonly<PerPath>
+
+interface Comparison {
+  readonly token: number
+  readonly roundTripMs: Partial<PerPath>
+}
+
+export const PATHS = ['webrtc', 'relay'] as const
+const NEVER = Number.POSITIVE_INFINITY
+const LONG_AGO = Number.NEGATIVE_INFINITY
+/** The pings of `PathHealth` count up from 0. */
+const FIRST_TOKEN = 2 ** 31
+
+export class PathChoice {
+  path: PathName = 'webrtc'
+  readonly #prices: PathPrices
+  /** Undefined unless both paths work. */
+  #directMs: number | undefined
+  #comparison: Comparison | undefined
+  #token = FIRST_TOKEN
+  #comparedAtMs = LONG_AGO
+  /** Comparisons since both paths began to work. */
+  #comparisons = 0
+  #wins = 0
+  #last: PerPath | undefined
+  /** The only path whose last pong was late. */
+  #late: PathName | undefined
+  readonly #loss: PerPath = { webrtc: 0, relay: 0 }
+  /** Frames of the application since the last comparison began. */
+  #messages = 0
+  #second = { fromMs: LONG_AGO, bytes: 0 }
+  #pausedUntilMs = LONG_AGO
+  /** When something was sent on the chosen relay that has no answer yet. */
+  #owedSinceMs: number | undefined
+
+  constructor(prices: PathPrices) {
+    this.#prices = prices
+  }
+
+  get wakeAtMs(): number {
+    return Math.min(this.#relaySilentAtMs(), this.#dueAtMs())
+  }
+
+  /** Counts data of the application, in either direction. */
+  carried(bytes: number, nowMs: number): void {
+    this.#messages++
+    if (nowMs - this.#second.fromMs >= 1_000) this.#second = { fromMs: nowMs, bytes: 0 }
+    this.#second.bytes += bytes
+    if (this.#second.bytes > BULK_BYTES_PER_SECOND) this.#pause(nowMs + COMPARE_OFTEN_MS)
+  }
+
+  /** Something that needs an answer was sent on the relay. */
+  sentOnRelay(nowMs: number): void {
+    if (this.path === 'relay') this.#owedSinceMs ??= nowMs
+  }
+
+  answeredOnRelay(nowMs: number, moreOwed: boolean): void {
+    this.#owedSinceMs = moreOwed && this.path === 'relay' ? nowMs : undefined
+  }
+
+  /** Returns the round trip, if the pong belongs to the current comparison. */
+  ponged(path: PathName, token: number, nowMs: number): number | undefined {
+    const comparison = this.#comparison
+    if (comparison?.token !== token || path in comparison.roundTripMs) return undefined
+    const { roundTripMs } = comparison
+    roundTripMs[path] = nowMs - this.#comparedAtMs
+    if (path === 'relay') this.#owedSinceMs = undefined
+    if ('relay' in roundTripMs && 'webrtc' in roundTripMs) this.#compare(comparison)
+    return roundTripMs[path]
+  }
+
+  /**
+   * Returns the token of a ping to send on both paths now, if one is due.
+   * `directMs`: a pessimistic estimate of WebRTC's round trip, or undefined while that path does not work.
+   */
+  check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
+    const canRelay = isRelayUp && this.#prices().relay !== NEVER
+    if (!canRelay) this.#moveTo('webrtc')
+    this.#directMs = canRelay ? directMs : undefined
+    if (this.#directMs === undefined) {
+      this.#comparisons = 0
+      this.#wins = 0
+      this.#comparison = undefined
+    }
+    if (nowMs >= this.#relaySilentAtMs()) this.#pause(nowMs + COMPARE_EVERY_MS)
+    if (this.#comparison !== undefined && nowMs >= this.#dueAtMs()) this.#compare(this.#comparison)
+    if (nowMs < this.#dueAtMs()) return undefined
+    this.#comparison = { token: ++this.#token, roundTripMs: {} }
+    this.#comparedAtMs = nowMs
+    this.#messages = 0
+    this.sentOnRelay(nowMs)
+    return this.#token
+  }
+
+  /** Returns to WebRTC, and compares nothing until then. */
+  #pause(untilMs: number): void {
+    this.#pausedUntilMs = Math.max(this.#pausedUntilMs, untilMs)
+    this.#comparison = undefined
+    this.#moveTo('webrtc')
+  }
+
+  #moveTo(path: PathName): void {
+    this.path = path
+    this.#wins = 0
+    this.#owedSinceMs = undefined
+  }
+
+  #compare({ roundTripMs }: Comparison): void {
+    const ms = { webrtc: COMPARE_TIMEOUT_MS, relay: COMPARE_TIMEOUT_MS, ...roundTripMs }
+    this.#countLoss(ms)
+    this.#last = ms
+    this.#comparison = undefined
+    this.#wins = this.#otherWins(ms) ? this.#wins + 1 : 0
+    this.#comparisons++
+    if (this.#wins === MOVE_WINS) this.#moveTo(otherThan(this.path))
+  }
+
+  /**
+   * Both paths retransmit, so a lost packet shows as one late pong. If both pongs are late, a page was busy. If the next one is late too,
+   * the route has changed.
+   */
+  #countLoss(ms: PerPath): void {
+    const riseOf = (path: PathName) => ms[path] - (this.#last?.[path] ?? ms[path])
+    for (const path of PATHS) {
+      const wasLost = this.#late === path && riseOf(path) < -RETRANSMITTED_MS
+      this.#loss[path] += (Number(wasLost) - this.#loss[path]) / LOSS_COMPARISONS
+    }
+    const late = PATHS.filter((path) => riseOf(path) > RETRANSMITTED_MS)
+    this.#late = late.length === 1 ? late[0] : undefined
+  }
+
+  #otherWins(roundTripMs: PerPath): boolean {
+    // A single lost packet says nothing about a rate, so it is free.
+    const lossOf = (path: PathName) => Math.max(0, this.#loss[path] - 1 / LOSS_COMPARISONS)
+    const costOf = (path: PathName) => roundTripMs[path] + 100 * lossOf(path) * LOSS_PERCENT_MS
+    const other = otherThan(this.path)
+    const gainMs = costOf(this.path) - costOf(other)
+    const cents = this.#prices()
+    if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
+    // The share keeps a link from moving back and forth. The first choice does not need it.
+    const share = this.#comparisons < MOVE_WINS ? 0 : MOVE_GAIN
+    return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
+  }
+
+  /** Returns when the current comparison times out, or when the next one begins. */
+  #dueAtMs(): number {
+    if (this.#directMs === undefined) return NEVER
+    if (this.#comparison !== undefined) return this.#comparedAtMs + COMPARE_TIMEOUT_MS
+    return Math.max(this.#pausedUntilMs, this.#comparedAtMs + this.#intervalMs(this.#directMs))
+  }
+
+  #intervalMs(directMs: number): number {
+    const isOnRelay = this.path === 'relay'
+    if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) return NEVER
+    if (this.#wins > 0 || this.#comparisons < MOVE_WINS) return COMPARE_SOON_MS
+    if (this.#messages === 0) return NEVER
+    const isMoveLikely = this.#otherWins({ webrtc: directMs, relay: this.#last?.relay ?? 0 })
+    if (isOnRelay || isMoveLikely) return COMPARE_OFTEN_MS
+    return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
+  }
+
+  /** A chosen relay is given up as fast as a silent direct path. */
+  #relaySilentAtMs(): number {
+    return (this.#owedSinceMs ?? NEVER) + silentAfterMs(this.#last?.relay ?? 0, 0)
+  }
+}
+
+function otherThan(path: PathName): PathName {
+  return path === 'relay' ? 'webrtc' : 'relay'
+}
