@@ -18,7 +18,7 @@ import type {
 } from './types.ts'
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-export type { Share } from '../../protocol/core/link/shares.ts'
+export type { Share } from '../../protocol/core/base/shares.ts'
 export type {
   HeldLink,
   Holder,

@@ -1,8 +1,8 @@
 // Checks the settings that an application gives to `configure()`.
 
 import { CHOICES, type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { SHARES } from '../../protocol/core/base/shares.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { SHARES } from '../../protocol/core/link/shares.ts'
 import { checkChoice, checkOptions } from '../core/options.ts'
 
 type Name = keyof ConnectionSettings

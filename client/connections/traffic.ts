@@ -11,7 +11,7 @@ import type {
 import { encodeFrame, type Frame, keyOf, tabOf } from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { Share } from '../../protocol/core/link/shares.ts'
+import type { Share } from '../../protocol/core/base/shares.ts'
 import type { FeatureHost, StreamShaper } from '../core/features/feature-host.ts'
 import { MachineRunner, nowMs } from '../core/machine-runner.ts'
 import type { Tab } from '../core/types.ts'

@@ -1,7 +1,7 @@
 // The edges as features use them: requests and sockets to each, and which edges there are.
 
+import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
-import type { ReferredEdge } from '../../../protocol/core/failover/referred-edge.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { wallClockMs } from '../machine-runner.ts'

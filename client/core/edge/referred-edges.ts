@@ -2,12 +2,12 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 import {
   EDGE_REFERRERS_MAX,
   REFERRED_EDGE_KEPT_MS,
   REFERRED_EDGES_KEPT_MAX,
 } from '../../../protocol/core/failover/limits.ts'
-import type { ReferredEdge } from '../../../protocol/core/failover/referred-edge.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeClient } from './edge.ts'
 import { edgeUrl } from './edge-info.ts'

@@ -4,6 +4,7 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
+import type { PathName } from '../../../protocol/core/base/path.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import {
@@ -12,7 +13,6 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
-import type { PathName } from '../../../protocol/core/link/path.ts'
 import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'

@@ -2,8 +2,8 @@
 // of the paths.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
+import type { PathName } from '../../../protocol/core/base/path.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { PathName } from '../../../protocol/core/link/path.ts'
 import type { HandshakeDrop } from '../../../protocol/core/session/handshake/drops.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import {

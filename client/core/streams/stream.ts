@@ -5,9 +5,9 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import type { Share } from '../../../protocol/core/base/shares.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { Share } from '../../../protocol/core/link/shares.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/types.ts'

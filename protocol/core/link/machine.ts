@@ -10,6 +10,7 @@
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
+import type { PathName } from '../base/path.ts'
 import type { Priority } from '../base/priority-queue.ts'
 import { encodeInPieces, tryDecode } from '../wire/codec.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
@@ -22,7 +23,6 @@ import {
   RESEND_MIN_MS,
   STREAMS_ACK_SPACING_MS,
 } from './limits.ts'
-import type { PathName } from './path.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'

@@ -2,6 +2,7 @@
 // acknowledgements, and pings with pongs. While the relay works too, `PathChoice` compares the two.
 // See README.md beside this file.
 
+import type { PathName } from '../base/path.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
@@ -15,7 +16,6 @@ import {
   PATH_STEADY_MS,
   STREAMS_SILENCE_MS,
 } from './limits.ts'
-import type { PathName } from './path.ts'
 import { smoothed } from './round-trip.ts'
 import { silentAfterMs } from './silence.ts'
 

@@ -1,6 +1,7 @@
 // Sends one lane: splits messages into fragments, and keeps those until they are acknowledged.
 
 import type { DropReason } from '../base/drops.ts'
+import type { PathName } from '../base/path.ts'
 import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
@@ -11,7 +12,6 @@ import {
   RESEND_MAX_MS,
   RESEND_MIN_MS,
 } from './limits.ts'
-import type { PathName } from './path.ts'
 
 export interface Message {
   /** Identifies the message. The host gets it back when the message is settled. */

@@ -1,7 +1,7 @@
 // Runs a key exchange machine alone. The test sets the results of its tasks. Effects become lines
 // of words.
 
-import type { PathName } from '../../../protocol/core/link/path.ts'
+import type { PathName } from '../../../protocol/core/base/path.ts'
 import type { MessageType } from '../../../protocol/core/session/handshake/layout.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'

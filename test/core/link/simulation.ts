@@ -2,10 +2,10 @@
 // simulation checks all effects. Time is a number that jumps to the next event.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { PathName } from '../../../protocol/core/base/path.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
-import type { PathName } from '../../../protocol/core/link/path.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { hash, rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
-import { type RelayFacts, relayScore } from '../../../protocol/core/failover/relay-score.ts'
+import { type RelayFacts, relayScore } from '../../../protocol/core/edge/relay-score.ts'
 
 describe('rendezvous hashing', () => {
   const ten = Array.from({ length: 10 }, (_, i) => `https://edge-${i}.example/`)

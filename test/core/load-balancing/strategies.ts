@@ -5,7 +5,7 @@
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'
 import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { milesBetween, type Region } from '../../../protocol/core/edge/regions.ts'
-import { type RelayFacts, relayScore } from '../../../protocol/core/failover/relay-score.ts'
+import { type RelayFacts, relayScore } from '../../../protocol/core/edge/relay-score.ts'
 
 export interface Target extends RelayFacts {
   readonly id: string

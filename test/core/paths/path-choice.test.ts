@@ -1,7 +1,7 @@
 // Two real link machines choose between a WebRTC path and the relay.
 
 import { describe, expect, it } from 'vitest'
-import type { PathName } from '../../../protocol/core/link/path.ts'
+import type { PathName } from '../../../protocol/core/base/path.ts'
 import {
   CLOUDFLARE_TURN_CENTS,
   COMPARE_EVERY_MS,

@@ -3,7 +3,7 @@
 
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
-import { relayScore } from '../../../protocol/core/failover/relay-score.ts'
+import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
 
 export interface RankedServer {

@@ -1,6 +1,6 @@
 // The paths of one link, and how the keys of its session reach them: by joins of ours, and joins of the peer.
 
-import type { PathName } from '../../link/path.ts'
+import type { PathName } from '../../base/path.ts'
 import type { Role } from '../handshake/session.ts'
 import { KEYING_JOIN_TRIES, KEYING_RESEND_MAX_MS, KEYING_RESEND_MS } from './limits.ts'
 import type { KeyExchangeEffect, TaskResult } from './types.ts'

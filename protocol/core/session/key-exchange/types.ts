@@ -1,6 +1,6 @@
 // Inputs and effects of the key exchange machine.
 
-import type { PathName } from '../../link/path.ts'
+import type { PathName } from '../../base/path.ts'
 import type { HandshakeDrop } from '../handshake/drops.ts'
 import type { MessageType } from '../handshake/layout.ts'
 import type { Role } from '../handshake/session.ts'

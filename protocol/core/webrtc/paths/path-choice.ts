@@ -1,7 +1,7 @@
 // Chooses between a working WebRTC path and the relay. A comparison pings both at the same moment, so a busy page delays both alike.
 // Pings on the relay cost money: a link sends none while it is nearly idle, or while the relay could not win. See README.md beside this file.
 
-import type { PathName } from '../../link/path.ts'
+import type { PathName } from '../../base/path.ts'
 import { silentAfterMs } from '../../link/silence.ts'
 import {
   BULK_BYTES_PER_SECOND,

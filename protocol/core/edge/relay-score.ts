@@ -1,6 +1,6 @@
 // Scores a server before a client has measured it.
 
-import { milesBetween, type Region } from '../edge/regions.ts'
+import { milesBetween, type Region } from './regions.ts'
 
 /** Unknown figures are undefined. Each counts half of its points. */
 export interface RelayFacts {
