@@ -45,6 +45,8 @@ interface PasswordCheck {
   readonly member: KnownMember
   /** The member was in the room before us. */
   isEarlier: boolean
+  /** We lost our socket during the check, so the member may have sent messages that never reached us. */
+  wasInterrupted?: boolean
   readonly nonce: Uint8Array
   state: 'asked' | 'verifying' | 'same' | 'different'
   theirNonce?: Uint8Array
@@ -102,6 +104,7 @@ class PasswordFilter implements RoomListener {
   }
 
   interrupted(): void {
+    for (const check of this.#checks.values()) check.wasInterrupted = true
     this.#listener.interrupted()
   }
 
@@ -120,9 +123,17 @@ class PasswordFilter implements RoomListener {
   }
 
   departed(member: KnownMember, departure: Departure): void {
-    clearTimeout(this.#checks.get(member)?.retry)
+    const check = this.#checks.get(member)
+    clearTimeout(check?.retry)
     this.#checks.delete(member)
     if (this.proven.delete(member)) this.#listener.departed(member, departure)
+    // The application never saw this member, although it may have known the password and sent messages while we were cut off.
+    else if (
+      this.#hasEntered &&
+      check?.state !== 'different' &&
+      (check?.wasInterrupted || member.cameWhileAway)
+    )
+      this.broadcastReported({ kind: 'missedVisitor' })
     this.#decide()
   }
 

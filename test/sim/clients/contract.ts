@@ -317,6 +317,8 @@ export class Contract implements Observer {
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
     const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
+    // A WebRTC connection is not a link until the handshake, which goes through the edge, has finished. Presence is its first message.
+    const hasKeys = known.peer?.presence.version !== undefined
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
       !this.#faults.troubled(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
@@ -328,7 +330,11 @@ export class Contract implements Observer {
       known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0)
     )
       broken('grace period cut short', 'came before the peer had been reconnecting for the grace period')
-    else if (hasSteadyDirectPath(...pages, nowMs - STEADY_MS) && known.joinedAtMs < nowMs - STEADY_MS)
+    else if (
+      hasKeys &&
+      hasSteadyDirectPath(...pages, nowMs - STEADY_MS) &&
+      known.joinedAtMs < nowMs - STEADY_MS
+    )
       broken('leave despite a direct link', 'came while the direct connection worked')
   }
 
