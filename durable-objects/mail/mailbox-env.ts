@@ -2,7 +2,7 @@
 
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
-import { memoized } from '../../protocol/core/edge/settings/settings-cache.ts'
+import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import type { SocketSettings } from '../core/sockets.ts'

@@ -31,13 +31,13 @@ export const AGREEMENT_SETTINGS = {
     'rooms that may have a password and an agreement. The edge enforces no bans in them. This list wins over `AGREEMENT_ROOMS`',
   ),
   AGREEMENT_BYTES_MAX: integer('bytes of decisions that the edge stores for one agreement', {
-    otherwise: 256 * MIB,
-    least: 10_000,
-    most: 8_000 * MIB,
+    default: 256 * MIB,
+    min: 10_000,
+    max: 8_000 * MIB,
   }),
   AGREEMENT_MEMBER_AGE_MS: integer(
     "a peer that is connected this long may become a member of the network's agreement, in ms. The edge proposes a list twelve times in this time",
-    { otherwise: 3_600_000, least: 1_000, most: 604_800_000 },
+    { default: 3_600_000, min: 1_000, max: 604_800_000 },
   ),
 }
 

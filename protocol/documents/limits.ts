@@ -8,15 +8,15 @@ export const DAY_MS = 86_400_000
 
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
   'bytes of one shared document, with its members and its checkpoint. Above: edits stay on their devices, with `over-quota`. 0: the edge stores no documents',
-  { otherwise: 64 * MIB, least: 0, most: 1024 * MIB },
+  { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
 export const DOCUMENT_CHECKPOINT_ENTRIES = /* @__PURE__ */ integer(
   'entries in the log of a shared document at which the edge asks its members for a checkpoint',
-  { otherwise: 500, least: 2, most: 100_000 },
+  { default: 500, min: 2, max: 100_000 },
 )
 export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
   'an open edge deletes a shared document that no member has used for this long, in ms. Devices that have it upload it again. 0: never',
-  { otherwise: 180 * DAY_MS, least: 0, most: 3_650 * DAY_MS },
+  { default: 180 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
 )
 
 /** Besides its first entry, a new document writes its tables, an expiry with its alarm, and an entry in the list of backups. */

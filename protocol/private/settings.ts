@@ -6,7 +6,7 @@ import { isPeerId } from '../core/identity/peer-id.ts'
 export const PRIVATE_SETTINGS = {
   PRIVATE_TICK_MS: integer(
     'how often each user of private routes sends a cell. Shorter is faster, and costs more bandwidth. Open pages must reload after a change',
-    { otherwise: 5_000, least: 100, most: 60_000 },
+    { default: 5_000, min: 100, max: 60_000 },
   ),
   PRIVATE_HOPS: text(
     'the only peers that may be hops of private routes, as ids with commas. Without it, any peer may',
@@ -20,9 +20,9 @@ export const PRIVATE_SETTINGS = {
   PRIVATE_KEY_TICKS: integer(
     'ticks after which the hops of private routes change their keys. Open pages must reload after a change',
     {
-      otherwise: 720,
-      least: 24,
-      most: 720,
+      default: 720,
+      min: 24,
+      max: 720,
     },
   ),
 }

@@ -52,7 +52,7 @@ export class Simulation implements AsyncDisposable {
 
   static async start(setup: Setup, pace: Pace): Promise<Simulation> {
     // Proof of work costs the edge the same at any difficulty.
-    const vars = { STAMP_BITS: 4, ...(setup.closed && { TOKEN_SECRET }) }
+    const vars = { PROOF_OF_WORK_BITS: 4, ...(setup.closed && { TOKEN_SECRET }) }
     const edge = await startEdge({ cloud: true, vars, onLog: (line) => process.stderr.write(`${line}\n`) })
     installClock()
     return new Simulation(edge, setup, pace)

@@ -59,7 +59,7 @@ describe('pass', () => {
 describe('proof of work for a pass', () => {
   let edge: LocalEdge
   beforeAll(async () => {
-    edge = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, STAMP_BITS: 19 } })
+    edge = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 19 } })
   }, 90_000)
   afterAll(() => edge?.stop())
 

@@ -91,7 +91,7 @@ afterEach(() => {
 describe('real edge', () => {
   let real: LocalEdge
   beforeAll(async () => {
-    real = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, STAMP_BITS: 8 } })
+    real = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 8 } })
   }, 60_000)
   afterAll(() => real?.stop())
 

@@ -104,7 +104,7 @@ describe('first visitor', () => {
   })
 
   it('first visitor: must do a proof of work if its address has used up its free passes', async () => {
-    await deployedWith({ FREE_PASSES_PER_HOUR: '2', STAMP_BITS: '3' }, async () => {
+    await deployedWith({ FREE_PASSES_PER_HOUR: '2', PROOF_OF_WORK_BITS: '3' }, async () => {
       const address = '192.0.2.77'
       for (let visit = 0; visit < 2; visit++) {
         const { join, request } = await newVisitor()
@@ -124,7 +124,7 @@ describe('first visitor', () => {
   })
 
   it('first visitor: must do a proof of work if no pass is free', async () => {
-    await deployedWith({ FREE_PASSES_PER_HOUR: '0', STAMP_BITS: '2' }, async () => {
+    await deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '2' }, async () => {
       const { join, request } = await newVisitor()
       const challenge = await challengeOf(await enter(join, await request()))
       expect(challenge.bits).toBeGreaterThanOrEqual(2)

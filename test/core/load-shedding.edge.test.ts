@@ -16,7 +16,7 @@ beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
 afterEach(() => vi.restoreAllMocks())
 
 describe('overloaded isolate', () => {
-  const PRESSED = { RATE_PRESSED_PER_SECOND: 4 }
+  const PRESSED = { OVERLOAD_REQUESTS_PER_SECOND: 4 }
   const doorCount = () => counters.refusals.values.get('code="rate-limited",over="door"') ?? 0
 
   it('overloaded isolate: allows each address the requests of one page load, and refuses the rest', () =>
@@ -101,7 +101,7 @@ describe('overloaded isolate', () => {
     }))
 
   it('overloaded isolate: refuses nothing if the limit is off', () =>
-    deployedWith({ RATE_PRESSED_PER_SECOND: 0 }, async () => {
+    deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       // Below the limit of Cloudflare’s own rate limiter.
       const asked = await codes(() => ask('/v1/bootstrap', { from }), PRESSED_ADDRESS_BURST * 2)

@@ -59,7 +59,7 @@ const expectRefusal = async (answer: ReturnType<typeof post>, status: number, co
 
 /** Sets a low difficulty, because the tests are about the responses. */
 const easily = <T>(run: () => Promise<T>, settings = {}) =>
-  deployedWith({ FREE_PASSES_PER_HOUR: '0', STAMP_BITS: '3', ...settings }, run)
+  deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '3', ...settings }, run)
 
 describe('POST /v1/passes', () => {
   it('POST /v1/passes: needs no proof of work while the address has free passes', async () => {
@@ -203,15 +203,15 @@ describe('PASS_SECRET', () => {
     ['PASS_SECRET', 'short'],
     ['PASS_SECRET', 'not base64url, but long enough to be a secret'],
     ['PASS_SECRET_PREVIOUS', 'short'],
-    ['STAMP_BITS', '23'],
-    ['STAMP_BITS', 'hard'],
+    ['PROOF_OF_WORK_BITS', '23'],
+    ['PROOF_OF_WORK_BITS', 'hard'],
   ])('setting %s = "%s": is misconfigured, and the error names it', async (name, value) => {
     await deployedWith({ [name]: value }, async () => {
       for (const answer of [fetchEdge('/v1/bootstrap'), post(new Uint8Array(PASS_REQUEST_BYTES))]) {
         const { status, body } = await answer
         expect([status, body.error.code]).toEqual([500, 'misconfigured'])
         expect(body.error.message).toContain(name)
-        if (name !== 'STAMP_BITS') expect(body.error.message).not.toContain(value)
+        if (name !== 'PROOF_OF_WORK_BITS') expect(body.error.message).not.toContain(value)
       }
     })
   })
@@ -244,7 +244,7 @@ describe('cost of a pass', () => {
 
 describe('origins of the edge', () => {
   it('POST /v1/passes: a proxy under another name gets no pass with the request of its visitor', () =>
-    deployedWith({ STAMP_BITS: 0 }, async () => {
+    deployedWith({ PROOF_OF_WORK_BITS: 0 }, async () => {
       const [proxy, own] = ['http://proxy.example.com', 'http://localhost:8787']
       const signed = await deployedWith({ EDGE_ORIGINS: proxy }, async () =>
         requestOn(await challengeOf('demo', proxy), 'demo', proxy),

@@ -7,7 +7,7 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type * as Stamps from '../../client/core/edge/proof-of-work.ts'
 import type * as Challenges from '../../protocol/core/admission/challenge.ts'
-import { STAMP_BITS } from '../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_BITS } from '../../protocol/core/admission/limits.ts'
 import { isStamped } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
@@ -110,12 +110,12 @@ describe('proof of work of the default difficulty', () => {
   it.each(['allowed', 'forbidden', 'missing'] as const)(
     'proof of work: the page keeps painting meanwhile (Workers %s)',
     async (workers) => {
-      const challenge = challengeOf(STAMP_BITS)
+      const challenge = challengeOf(PROOF_OF_WORK_BITS)
       const page = await open(workers)
       const begun: string[] = []
       page.on('worker', (worker) => begun.push(worker.url()))
       const made = await make(page, challenge)
-      expect(await isGood(made, challenge, STAMP_BITS)).toBe(true)
+      expect(await isGood(made, challenge, PROOF_OF_WORK_BITS)).toBe(true)
       expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(workers === 'allowed' ? 1 : 0)
       // An idle page paints every 17 ms. On a busy machine some frames are late.
       expect(made.longestMs).toBeLessThan(250)

@@ -77,7 +77,7 @@ describe('address', () => {
 
   it('address: with many requests must do a harder proof of work', () =>
     deployedWith(
-      { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, STAMP_BITS: 10 },
+      { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 },
       async () => {
         const from = newAddress()
         const difficulties: number[] = []

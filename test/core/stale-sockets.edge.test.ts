@@ -43,7 +43,7 @@ it.each([
 it('a room that wakes after an unrelated change keeps its sockets', async () => {
   const member = await enter('unrelated')
   await evictDurableObject(roomObject('unrelated'))
-  await deployedWith({ STAMP_BITS: 5 }, async () => {
+  await deployedWith({ PROOF_OF_WORK_BITS: 5 }, async () => {
     member.send({ kind: 'passWanted' })
     await member.next('pass')
   })

@@ -41,7 +41,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, stamp = ''): 
 }
 
 it('mailbox: one address fills only its share, also after the mailbox slept, and ten newcomers get through', () =>
-  deployedWith({ STAMP_BITS: '4', MAILBOX_LETTERS_MAX: '64' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_LETTERS_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
     const send = async (host: number) => {
@@ -55,7 +55,7 @@ it('mailbox: one address fills only its share, also after the mailbox slept, and
   }))
 
 it('prekeys: one address gets only its share, even with work, and ten newcomers get theirs', () =>
-  deployedWith({ STAMP_BITS: '4' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await fixedOwner(2)
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10
     await publishes(owner, await publicationOf(owner, count))
@@ -68,7 +68,7 @@ it('prekeys: one address gets only its share, even with work, and ten newcomers 
   }))
 
 it('prekeys: after the free draws each needs a new valid stamp, until the next publication', () =>
-  deployedWith({ STAMP_BITS: '4' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
     for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) expect(await getsOneTime(owner, {})).toBe(true)

@@ -94,7 +94,7 @@ describe('envelopes over HTTP', () => {
   })
 
   it('mailbox: an unknown sender needs a proof of work for this mailbox and envelope', async () => {
-    await deployedWith({ STAMP_BITS: '4' }, async () => {
+    await deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
       const { body } = await ask(pathOf(owner, '/prekeys'))
       expect(body).toEqual({ bundle: null, challenge: expect.any(String), difficulty: 4, stampNeeded: false })

@@ -23,7 +23,7 @@ const EDGE_START_MS_MAX = 90_000
 // Values for local runs only. No deployment uses them.
 const VARS = {
   PASS_SECRET: 'a-secret-of-no-deployment-used-in-tests-only',
-  STAMP_BITS: '4',
+  PROOF_OF_WORK_BITS: '4',
   ICE_SERVERS: JSON.stringify([{ urls: STUN }]),
 }
 

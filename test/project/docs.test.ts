@@ -68,10 +68,10 @@ describe('documents', () => {
     )
     const rows = [
       ...others.map(
-        ([name, { otherwise, least = '', most = '', what }]) =>
-          `| \`${name}\` | ${otherwise} | ${least} | ${most} | ${what} |`,
+        ([name, { default: value, min = '', max = '', description }]) =>
+          `| \`${name}\` | ${value} | ${min} | ${max} | ${description} |`,
       ),
-      ...secrets.map(([name, { what }]) => `| \`${name}\` | ${what} |`),
+      ...secrets.map(([name, { description }]) => `| \`${name}\` | ${description} |`),
     ]
     const documented = read('docs/operations.md').match(/^\| `[A-Z_]+` \|.*$/gm)
     const expected = rows.map((row) => row.replaceAll('|  |', '| |').replaceAll('|  |', '| |'))

@@ -38,7 +38,7 @@ async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdg
   const build = await buildFromSource(entry, { ...config, durable_objects: { bindings } }, entry)
   const settings = {
     PASS_SECRET: TEST_SECRET,
-    STAMP_BITS: 4,
+    PROOF_OF_WORK_BITS: 4,
     ADMIN_TOKEN,
     FEATURES: '*',
     AGREEMENT_ROOMS: '*',

@@ -76,7 +76,7 @@ describe('the vars of a configuration file', () => {
       const { status, stderr } = spawnSync(process.execPath, check, { encoding: 'utf8' })
       expect([status, stderr]).toEqual([
         1,
-        'settings: STAMP_BITS must be a whole number from 0 to 22, not 99\n',
+        'settings: PROOF_OF_WORK_BITS must be a whole number from 0 to 22, not 99\n',
       ])
     } finally {
       rmSync(folder, { recursive: true })

@@ -24,6 +24,6 @@ export async function startCloudEdge({ entry, vars, ...options }: CloudEdgeOptio
     cloud: true,
     build,
     ...options,
-    vars: { PASS_SECRET: TEST_SECRET, STAMP_BITS: 4, ADMIN_TOKEN, ...vars },
+    vars: { PASS_SECRET: TEST_SECRET, PROOF_OF_WORK_BITS: 4, ADMIN_TOKEN, ...vars },
   })
 }

@@ -22,7 +22,12 @@ import { TEST_SECRET } from './passes.ts'
 export type EdgeVars = Readonly<Record<string, string | number>>
 
 /** A secret that no deployment has, and almost no proof of work. Most tests with a whole edge are about what follows admission. */
-export const TEST_VARS: EdgeVars = { PASS_SECRET: TEST_SECRET, STAMP_BITS: 4, FEATURES: '*', NETWORKS: '*' }
+export const TEST_VARS: EdgeVars = {
+  PASS_SECRET: TEST_SECRET,
+  PROOF_OF_WORK_BITS: 4,
+  FEATURES: '*',
+  NETWORKS: '*',
+}
 
 /** Returns headers with which a request seems to come from this address, at one provider in the east of North America. */
 export function comingFrom(address: string): Record<string, string> {

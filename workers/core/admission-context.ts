@@ -57,7 +57,7 @@ export async function passCheck(env: Env): Promise<PassCheck> {
 }
 
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
-  const base = settings(env).STAMP_BITS
+  const base = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
   const { hash, signatures } = suite
   const { ring } = await passCheck(env)

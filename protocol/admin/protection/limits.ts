@@ -44,7 +44,7 @@ export const SUMS_MAX = 1_024
 export const PROTECTION_SETTINGS = {
   CONNECTIONS_MAX: integer(
     'members of all rooms of one network. Above: peers without a pass get `edge-busy`. An alert comes at 80 %. 0: no cap',
-    { otherwise: 0, least: 0, most: 100_000_000 },
+    { default: 0, min: 0, max: 100_000_000 },
   ),
   ADDRESSES: text(
     'allowed addresses and ranges, with commas between: `192.0.2.0/24,2001:db8::/32`. With `!` before each: denied ones. Empty: all',

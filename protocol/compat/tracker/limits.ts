@@ -9,7 +9,7 @@ export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 30
 /** With one object, an announce needs no call between objects. */
 export const TRACKER_SHARDS = integer(
   'objects of the [tracker](compat/tracker.md) in each network. Each holds 5,000 sockets',
-  { otherwise: 1, least: 1, most: 64 },
+  { default: 1, min: 1, max: 64 },
 )
 
 /** Swarms of one socket, which must fit into its attachment. Above: a failure. Also the swarms in one scrape. */

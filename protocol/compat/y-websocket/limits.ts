@@ -24,7 +24,7 @@ export const WAITING_BYTES_MAX = MIB
 
 export const IDLE_DAYS = integer(
   'an open edge deletes a [y-websocket](compat/y-websocket.md) document after this many days without a client. 0 keeps all',
-  { otherwise: 30, least: 0, most: 3_650 },
+  { default: 30, min: 0, max: 3_650 },
 )
 /** The first write creates a table, an expiry with its alarm, and an entry in the list of backups. Expiry deletes them. */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const

@@ -7,7 +7,7 @@ import { type Access, isReadOnly, type Right, userJson } from './access.ts'
 
 export const ACCESS_LEASE_MS = integer(
   'on a closed edge, sockets stop working within this time after their token expires or the `authorize` hook refuses them, in ms',
-  { otherwise: 60_000, least: 1_000, most: 3_600_000 },
+  { default: 60_000, min: 1_000, max: 3_600_000 },
 )
 
 /** Carries a `Lease` from the Worker to an object, as URL-encoded JSON. */

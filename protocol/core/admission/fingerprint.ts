@@ -4,7 +4,7 @@
 import { sha256 } from '@noble/hashes/sha2.js'
 import { toBase64url } from '../base/base64url.ts'
 import { utf8 } from '../base/bytes.ts'
-import { memoized } from '../edge/settings/settings-cache.ts'
+import { memoized } from '../edge/settings/setting-types.ts'
 
 /** Add a setting here if changing it can turn away a client that was admitted before. */
 const ADMISSION_SETTINGS = [

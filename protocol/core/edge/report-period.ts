@@ -12,7 +12,7 @@ export const REPORT_EVERY_MIN_MS = 200
 
 export const REPORT_SETTING = integer(
   'how often clients report their links, in ms. 0 turns all metrics of networks off',
-  { otherwise: REPORT_EVERY_MS, least: 0, most: 3_600_000 },
+  { default: REPORT_EVERY_MS, min: 0, max: 3_600_000 },
 )
 
 export interface ReportSettings {

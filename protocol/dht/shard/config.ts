@@ -17,42 +17,42 @@ export interface ShardConfig {
 
 export const SHARD_SETTINGS = {
   DHT_SPLIT_RECORDS: integer('rows in one shard of the DHT. Above: it splits', {
-    otherwise: limits.SHARD_SPLIT_RECORDS,
-    least: 16,
-    most: 10_000_000,
+    default: limits.SHARD_SPLIT_RECORDS,
+    min: 16,
+    max: 10_000_000,
   }),
   // A Durable Object stores ten billion bytes.
   DHT_SPLIT_BYTES: integer('bytes in one shard. Above: it splits', {
-    otherwise: limits.SHARD_SPLIT_BYTES,
-    least: 64 * KIB,
-    most: 8_000_000_000,
+    default: limits.SHARD_SPLIT_BYTES,
+    min: 64 * KIB,
+    max: 8_000_000_000,
   }),
   DHT_SPLIT_PER_SECOND: integer('requests per second to one shard, over a minute. Above: it splits', {
-    otherwise: limits.SHARD_SPLIT_PER_SECOND,
-    least: 1,
-    most: 1_000_000,
+    default: limits.SHARD_SPLIT_PER_SECOND,
+    min: 1,
+    max: 1_000_000,
   }),
   DHT_REQUESTS_PER_SECOND: integer(
     'requests per second that a shard answers, with a burst of two seconds. Above: `busy`',
     {
-      otherwise: limits.SHARD_REQUESTS_PER_SECOND,
-      least: 1,
-      most: 1_000_000,
+      default: limits.SHARD_REQUESTS_PER_SECOND,
+      min: 1,
+      max: 1_000_000,
     },
   ),
   DHT_PEER_RECORDS: integer('records of one peer in one shard. Above: `over-quota`', {
-    otherwise: limits.SHARD_PEER_RECORDS,
-    least: 1,
-    most: 10_000_000,
+    default: limits.SHARD_PEER_RECORDS,
+    min: 1,
+    max: 10_000_000,
   }),
   DHT_PEER_BYTES: integer('bytes of one peer in one shard. Above: `over-quota`', {
-    otherwise: limits.SHARD_PEER_BYTES,
-    least: 8 * KIB,
-    most: 2 ** 32,
+    default: limits.SHARD_PEER_BYTES,
+    min: 8 * KIB,
+    max: 2 ** 32,
   }),
   DHT_ADDRESS_RECORDS: integer(
     'announcements from one address in one shard, and as many IPNS records. Above: `over-quota`',
-    { otherwise: limits.SHARD_ADDRESS_RECORDS, least: 1, most: 10_000_000 },
+    { default: limits.SHARD_ADDRESS_RECORDS, min: 1, max: 10_000_000 },
   ),
 }
 

@@ -20,36 +20,36 @@ export interface MailboxConfig {
 export const MAILBOX_SETTINGS = {
   // Strangers can fill a quarter of a mailbox. With the lowest values, this is one envelope of the largest size.
   MAILBOX_LETTERS_MAX: integer('messages in one mailbox. Above: `over-quota`', {
-    otherwise: limits.MAILBOX_LETTERS_MAX,
-    least: 4,
-    most: 100_000,
+    default: limits.MAILBOX_LETTERS_MAX,
+    min: 4,
+    max: 100_000,
   }),
   MAILBOX_BYTES_MAX: integer('bytes in one mailbox. Above: `over-quota`', {
-    otherwise: limits.MAILBOX_BYTES_MAX,
-    least: MIB,
-    most: 2 ** 30,
+    default: limits.MAILBOX_BYTES_MAX,
+    min: MIB,
+    max: 2 ** 30,
   }),
   MAILBOX_CONTACTS_PER_SECOND: integer(
     'messages per second from contacts to one mailbox, with a burst of ten seconds',
-    { otherwise: limits.MAILBOX_CONTACTS_PER_SECOND, least: 1, most: 1_000_000 },
+    { default: limits.MAILBOX_CONTACTS_PER_SECOND, min: 1, max: 1_000_000 },
   ),
   MAILBOX_CONTACTS_BYTES_PER_SECOND: integer('the same in bytes, with a burst of eight seconds', {
-    otherwise: limits.MAILBOX_CONTACTS_BYTES_PER_SECOND,
-    least: KIB,
-    most: 2 ** 30,
+    default: limits.MAILBOX_CONTACTS_BYTES_PER_SECOND,
+    min: KIB,
+    max: 2 ** 30,
   }),
   MAILBOX_STRANGERS_PER_SECOND: integer(
     'messages per second from strangers to one mailbox, with a burst of fifty seconds',
     {
-      otherwise: limits.MAILBOX_STRANGERS_PER_SECOND,
-      least: 1,
-      most: 1_000_000,
+      default: limits.MAILBOX_STRANGERS_PER_SECOND,
+      min: 1,
+      max: 1_000_000,
     },
   ),
   MAILBOX_STRANGERS_BYTES_PER_SECOND: integer('the same in bytes, with a burst of 32 seconds', {
-    otherwise: limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
-    least: KIB,
-    most: 2 ** 30,
+    default: limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
+    min: KIB,
+    max: 2 ** 30,
   }),
 }
 

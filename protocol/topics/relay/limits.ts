@@ -12,23 +12,23 @@ export const TOPIC_SETTINGS = {
   TOPIC_SOCKETS_MAX: integer(
     'subscribers of one relay object of a topic. Above: newcomers go to a child object',
     {
-      otherwise: 500,
-      least: 2,
-      most: 30_000,
+      default: 500,
+      min: 2,
+      max: 30_000,
     },
   ),
   TOPIC_REGION_MIN: integer('subscribers from one region for which a topic starts a relay object there', {
-    otherwise: 5,
-    least: 1,
-    most: 30_000,
+    default: 5,
+    min: 1,
+    max: 30_000,
   }),
   TOPIC_MESSAGES_PER_SECOND: integer(
     'messages a second in one topic, each kilobyte counted as a message. Above: `rate-limited`, the busiest addresses first',
-    { otherwise: 100, least: 1, most: 10_000 },
+    { default: 100, min: 1, max: 10_000 },
   ),
   TOPIC_PAUSE_MICROSECONDS: integer(
     'a busy relay object of a topic batches messages for this time × its subscribers. The default leaves half of its thread free',
-    { otherwise: Math.round(2 * WRITE_MS * 1_000), least: 0, most: 1_000 },
+    { default: Math.round(2 * WRITE_MS * 1_000), min: 0, max: 1_000 },
   ),
 }
 export type RelaySettings = ValuesOf<typeof TOPIC_SETTINGS>

@@ -54,7 +54,7 @@ async function asksForPass(network: string, signing = newKey()) {
 }
 
 it('new pass: is issued while the blacklist cannot be read', () =>
-  deployedWith({ STAMP_BITS: '3' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '3' }, async () => {
     expect((await withoutBlacklists(() => asksForPass('unjudged'))).status).toBe(200)
   }))
 
@@ -84,5 +84,5 @@ it('listed peer: gets no pass, and the error has the end of the ban', () =>
       expect([status, body.error?.code]).toEqual([403, 'blacklisted'])
       expect(body.error?.message).toContain('until 2096-10-02T07:06:40.000Z')
     },
-    { STAMP_BITS: '3' },
+    { PROOF_OF_WORK_BITS: '3' },
   ))

@@ -14,7 +14,7 @@ import { integer, json, oneOf, secret, text } from '../../../protocol/core/edge/
 
 describe('setting', () => {
   it('integer setting: accepts whole numbers in its range, or uses the default', () => {
-    const setting = integer('how many', { otherwise: 5, least: 0, most: 9 })
+    const setting = integer('how many', { default: 5, min: 0, max: 9 })
     expect([undefined, '', 0, '0', '9', 7].map((given) => setting.read('MANY', given))).toEqual([
       5, 5, 0, 0, 9, 7,
     ])
@@ -49,7 +49,7 @@ describe('setting', () => {
   })
 
   it('JSON setting: also accepts a table from the configuration file', () => {
-    const setting = json('edges', { otherwise: [], shown: 'none' }, 'is no list of edges', parseEdges)
+    const setting = json('edges', { default: [], shown: 'none' }, 'is no list of edges', parseEdges)
     const edges = [{ url: 'https://edge.example' }]
     expect(setting.read('EDGES', '')).toEqual([])
     expect(setting.read('EDGES', JSON.stringify(edges))).toEqual(edges)

@@ -1,7 +1,7 @@
 // The cache of parsed settings.
 
 import { expect, it } from 'vitest'
-import { memoized } from '../../../protocol/core/edge/settings/settings-cache.ts'
+import { memoized } from '../../../protocol/core/edge/settings/setting-types.ts'
 
 interface Given {
   readonly many?: string

@@ -194,7 +194,7 @@ export class Edge {
   readonly stage: Stage
   readonly env: Record<string, unknown> = {
     PASS_SECRET: TEST_SECRET,
-    STAMP_BITS: 0,
+    PROOF_OF_WORK_BITS: 0,
     REPORT_EVERY_MS: 0,
     ICE_SERVERS: '[]',
   }

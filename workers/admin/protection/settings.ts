@@ -1,8 +1,7 @@
 // Reads the settings of the protection, and keeps them while they stay the same.
 
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
-import { type Given, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { memoized } from '../../../protocol/core/edge/settings/settings-cache.ts'
+import { type Given, memoized, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../../core/feature.ts'
 
 type GivenProtection = Given<typeof PROTECTION_SETTINGS>

@@ -31,7 +31,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
 /** Invalid settings are reported by the app. */
 function pressedFrom(env: Env): number {
   try {
-    return settings(env).RATE_PRESSED_PER_SECOND
+    return settings(env).OVERLOAD_REQUESTS_PER_SECOND
   } catch (error) {
     if (error instanceof RangeError) return 0
     throw error

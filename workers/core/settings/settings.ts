@@ -2,7 +2,11 @@
 // the two. Durable Objects read the settings that they need themselves, because they start apart from the Worker.
 
 import { optionalSecret, requiredSecret } from '../../../protocol/core/admission/keys.ts'
-import { FREE_PASSES_PER_HOUR, STAMP_BITS, STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
+import {
+  FREE_PASSES_PER_HOUR,
+  PROOF_OF_WORK_BITS,
+  STAMP_BITS_MAX,
+} from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
@@ -22,13 +26,13 @@ import {
   type Given,
   integer,
   json,
+  memoized,
   oneOf,
   readSettings,
   secret,
   text,
   type ValuesOf,
 } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { memoized } from '../../../protocol/core/edge/settings/settings-cache.ts'
 import {
   TURN_LIFETIME_MAX_MS,
   TURN_LIFETIME_MIN_MS,
@@ -50,7 +54,8 @@ import {
   TURN_API_BASE,
 } from './parsers.ts'
 
-const rate = (what: string, otherwise: number) => integer(what, { otherwise, least: 0, most: 1_000_000 })
+const rate = (description: string, perSecond: number) =>
+  integer(description, { default: perSecond, min: 0, max: 1_000_000 })
 const allowed = (names: string) =>
   `must be ${names}, with commas between, all of them or none with ! before it`
 
@@ -76,7 +81,7 @@ const CLIENTS = {
   ),
   ICE_SERVERS: json<readonly IceServer[]>(
     'JSON: a list of `{ urls, username?, credential? }`. STUN connects most pairs directly; the others use the relay. `[]`: no server',
-    { otherwise: [{ urls: STUN_URL }], shown: `\`${STUN_URL}\`` },
+    { default: [{ urls: STUN_URL }], shown: `\`${STUN_URL}\`` },
     'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
     parseNamedIceServers,
   ),
@@ -88,7 +93,7 @@ const CLIENTS = {
   ),
   EDGES: json<readonly NamedEdge[]>(
     'JSON: a list of `{ url, region?, weight? }`: other edges that clients can use, in order',
-    { otherwise: [], shown: 'none' },
+    { default: [], shown: 'none' },
     `must be a list of { url, region?, weight? } with urls like https://edge.example and regions of ${REGIONS.join(', ')}`,
     parseEdges,
   ),
@@ -102,7 +107,7 @@ const PROTECTION = {
   ),
   RATE_PEER_PER_SECOND: rate('the same for one peer with a pass', limits.RATE_PEER_PER_SECOND),
   RATE_NETWORK_PER_SECOND: rate('the same for one network', limits.RATE_NETWORK_PER_SECOND),
-  RATE_PRESSED_PER_SECOND: rate(
+  OVERLOAD_REQUESTS_PER_SECOND: rate(
     'requests in an isolate at which it is overloaded. Then each address can send only what a page needs to open. 0: never',
     limits.PRESSED_PER_SECOND,
   ),
@@ -113,14 +118,14 @@ const PROTECTION = {
     'off',
   ),
   FREE_PASSES_PER_HOUR: integer('passes that one address gets in an hour without a proof of work. 0: none', {
-    otherwise: FREE_PASSES_PER_HOUR,
-    least: 0,
-    most: 1_000_000,
+    default: FREE_PASSES_PER_HOUR,
+    min: 0,
+    max: 1_000_000,
   }),
-  STAMP_BITS: integer('difficulty of the proof of work, in bits', {
-    otherwise: STAMP_BITS,
-    least: 0,
-    most: STAMP_BITS_MAX,
+  PROOF_OF_WORK_BITS: integer('difficulty of the proof of work, in bits', {
+    default: PROOF_OF_WORK_BITS,
+    min: 0,
+    max: STAMP_BITS_MAX,
   }),
   ORIGINS: text(
     'origins whose pages can use the edge, with commas between. Empty: all',
@@ -158,9 +163,9 @@ const VIEW = {
 
 const MEASURING = {
   IN_FLIGHT_MAX: integer('requests in progress at which an isolate refuses less important ones', {
-    otherwise: IN_FLIGHT_MAX,
-    least: 1,
-    most: 1_000_000,
+    default: IN_FLIGHT_MAX,
+    min: 1,
+    max: 1_000_000,
   }),
   TRACE_SAMPLE: text<number>(
     'share of requests that are traced and logged, from 0 to 1',
@@ -194,9 +199,9 @@ const TURN = {
     parseTurnRegions,
   ),
   TURN_LIFETIME_MS: integer('lifetime of TURN credentials, in ms', {
-    otherwise: TURN_LIFETIME_MS,
-    least: TURN_LIFETIME_MIN_MS,
-    most: TURN_LIFETIME_MAX_MS,
+    default: TURN_LIFETIME_MS,
+    min: TURN_LIFETIME_MIN_MS,
+    max: TURN_LIFETIME_MAX_MS,
   }),
 }
 

@@ -5,7 +5,7 @@ import { ADDRESS_CONNECTIONS_MAX } from './gateway-limits.ts'
 
 export const RATE_CONNECTIONS = integer(
   'open sockets from one address in one room or mailbox, and new ones in a minute. Above: `edge-busy`. 0: no limit',
-  { otherwise: ADDRESS_CONNECTIONS_MAX, least: 0, most: 1_000_000 },
+  { default: ADDRESS_CONNECTIONS_MAX, min: 0, max: 1_000_000 },
 )
 
 export interface ProtectionSettings {

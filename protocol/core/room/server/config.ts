@@ -21,23 +21,23 @@ export const DEFAULT_ROOM_CONFIG: RoomConfig = {
 
 export const ROOM_SETTINGS = {
   ROOM_PEERS_MAX: integer('members in one room. Above: `room-full`', {
-    otherwise: limits.ROOM_PEERS_MAX,
-    least: 1,
-    most: limits.ROOM_PEERS_CEILING,
+    default: limits.ROOM_PEERS_MAX,
+    min: 1,
+    max: limits.ROOM_PEERS_CEILING,
   }),
   PRESENCE_TIMEOUT_MS: integer('how long a room keeps a member that stopped pinging, in ms', {
-    otherwise: limits.PRESENCE_TIMEOUT_MS,
-    least: 1_000,
-    most: 600_000,
+    default: limits.PRESENCE_TIMEOUT_MS,
+    min: 1_000,
+    max: 600_000,
   }),
   ROOM_TOKENS_PER_SECOND: integer(
     'tokens that each socket can spend. A message costs one, each further frame in it 1/8, a broadcast 1/64 for each member',
-    { otherwise: limits.TOKENS_PER_SECOND, least: 1, most: 1_000_000 },
+    { default: limits.TOKENS_PER_SECOND, min: 1, max: 1_000_000 },
   ),
   ROOM_BYTES_PER_SECOND: integer('bytes that each socket can send', {
-    otherwise: limits.BYTES_PER_SECOND,
-    least: KIB,
-    most: 2 ** 30,
+    default: limits.BYTES_PER_SECOND,
+    min: KIB,
+    max: 2 ** 30,
   }),
 }
 
