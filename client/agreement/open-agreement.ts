@@ -5,7 +5,7 @@ import { decodeVertex, encodeMessage, idBytes, type Welcome } from '../../protoc
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'

@@ -2,7 +2,7 @@
 
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../protocol/compute/limits.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'
 

@@ -1,6 +1,6 @@
 // Peers that the application blocked. An identity that is kept on this device remembers them.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { RoomView } from './api/room.ts'
 import type { Fields } from './api/types.ts'
 import type { ClientParts } from './client-parts.ts'

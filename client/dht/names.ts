@@ -1,8 +1,8 @@
 // Publishes and finds names and announcements. Every record has a sequence number, which only rises. So a record that is older than one seen
 // before is rejected.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'

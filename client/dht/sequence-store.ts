@@ -4,8 +4,8 @@
 //
 //   a page  1 version ‖ (32 key ‖ 8 sequence) each, the last used at the end
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SEEN_OF_PAGE_MAX, SEEN_RECORDS_MAX } from '../../protocol/dht/content-limits.ts'
 import { KEY_BYTES, readU64, writeU64 } from '../../protocol/dht/records/layout.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'

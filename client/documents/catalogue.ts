@@ -2,8 +2,8 @@
 // The catalogue is a private document, so it reaches the identity's other devices.
 
 import * as Y from 'yjs'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'

@@ -5,8 +5,8 @@
 //
 // Tabs share the rows without a lock. A tab deletes a row only if rows that it has written contain the content.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { LOG_START, type LogEntry, type LogPosition, NO_BYTES } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import type { Entry, Storage } from '../core/identity/storage.ts'

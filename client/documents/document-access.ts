@@ -1,7 +1,7 @@
 // Derives the id and the keys of a document from its name, its password, or a link.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'

@@ -1,7 +1,6 @@
 // Links to documents. Their secret is in the fragment, which browsers send to no server.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 
 const MARK = '#waypost='

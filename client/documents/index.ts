@@ -1,7 +1,7 @@
 // `waypost/documents`: Yjs documents that open from this device, and sync through an encrypted log at the edge.
 
 import * as Y from 'yjs'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'

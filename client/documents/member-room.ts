@@ -4,7 +4,7 @@
 // may also have lost its access. There it only counts until we are in the room ourselves and see that it is missing.
 
 import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { openHolder } from '../connections/index.ts'
 import type { Waypost } from '../core/api/types.ts'

@@ -1,7 +1,7 @@
 // The open documents of one client. Gives each replica the client's storage, sockets and links.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/documents/limits.ts'
 import type { Limits, Waypost } from '../core/api/types.ts'

@@ -3,10 +3,10 @@
 // A link only proves a peer's id. What else we know of the peer comes from the members' room (member-room.ts). Its name is derived from the
 // document's key, so a peer that is there knows the password, and a closed edge states its rights there.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import type { Waypost } from '../core/api/types.ts'
 import type { FeatureHost } from '../core/features/feature-host.ts'

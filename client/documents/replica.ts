@@ -3,8 +3,8 @@
 // A writer keeps live edits of others pending too. Its own edits may depend on them, and their author may never append them.
 
 import * as Y from 'yjs'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import {

@@ -1,8 +1,8 @@
 // Reads envelopes from this client's mailbox. Each message is decrypted, stored, and deleted from the mailbox. Only then the application
 // receives it.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { MailDrop } from '../../protocol/mail/crypto/drops.ts'

@@ -2,8 +2,7 @@
 // failure is one of them, because callers retry later instead of reporting it.
 
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'

@@ -1,8 +1,8 @@
 // This client's mailboxes: one at each edge that the application named, all open at once. An envelope may lie at one edge only. If
 // it lies at two, the client reads it once and deletes both copies.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {

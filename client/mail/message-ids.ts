@@ -1,9 +1,9 @@
 // Ids of received messages. A message that was sent over a link and then mailed is given to the application once, in this run of the
 // client and in later ones. An id counts for its sender only, so no peer can use up the ids of another.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_IDS_REMEMBERED } from '../../protocol/mail/device-limits.ts'
 import { MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
 import type { Storage } from '../core/identity/storage.ts'

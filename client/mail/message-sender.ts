@@ -9,7 +9,7 @@
 // That includes mail from before a reload, which the storage lists. A peer with several devices gets everything by mail, because a link reaches
 // only one of them, and the others would have no order between what links brought and what came later as copies.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
 import {

@@ -1,6 +1,6 @@
 // A message in the outbox: how it is split into parts, and what its envelopes contain.
 
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { contentMax } from '../../protocol/mail/crypto/envelope.ts'
 import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import {

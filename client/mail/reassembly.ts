@@ -1,8 +1,8 @@
 // Messages that came in several parts, until they are complete. The parts lie in the storage; memory knows which there are, and their
 // sizes. The number of incomplete messages is limited, for each peer and in total.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import {
   MAIL_MESSAGE_BYTES_MAX,

@@ -4,8 +4,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
-import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
   packCorrespondence,

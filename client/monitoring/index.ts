@@ -1,7 +1,7 @@
 // Reports of this client to the edge: in each room its links to members of that room, and how many messages arrived. The edge says how
 // often it wants them. They are what the dashboard and the health API show.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeReport, pairRank, type ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS, REPORT_SPREAD } from '../../protocol/monitoring/limits.ts'
 import type { Waypost } from '../core/api/types.ts'

@@ -2,8 +2,8 @@
 // The handshake of the link verifies the ids.
 
 import { connect } from 'node:net'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'

@@ -1,9 +1,9 @@
 // The channels of private routes. They are the client's ordinary channels, with private routes in
 // place of links, and without streams and files.
 
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'

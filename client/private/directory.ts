@@ -1,8 +1,8 @@
 // This client's copy of the directory of hops, and the edge's clock. The client reads the whole
 // list at a fixed rate, whatever it sends or receives.
 
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'

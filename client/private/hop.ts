@@ -1,9 +1,9 @@
 // Runs a hop (protocol/private/hop): keeps its keys, its entry in the directory and its links.
 // Only clients that forward load this.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openBox } from '../../protocol/private/crypto/boxes.ts'
 import { signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'

@@ -1,9 +1,8 @@
 // Receives messages, from the delivery hop and from the mailbox. Each reaches the application
 // once. The mailbox keeps an envelope until the application has handled its message.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { type EnvelopeBody, openPrivateEnvelope } from '../../protocol/private/crypto/envelope.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'

@@ -1,8 +1,8 @@
 // Puts the parts of private routes together, and gives each frame to its part. Also keeps this
 // user's address current, and tells it to the peers that need it.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { censusOf, type Layer } from '../../protocol/private/directory.ts'

@@ -4,7 +4,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'

@@ -4,7 +4,7 @@
 // Any linked peer that knows the name of the overlay can become a neighbour, and read the topic. So on a closed edge that name includes the
 // key from the relay's welcome, which only subscribers that the edge has admitted get.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'

@@ -4,7 +4,7 @@ import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
 import {

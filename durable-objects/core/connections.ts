@@ -1,6 +1,6 @@
 // The members of a room, each with its socket. A socket's attachment holds its member's record, and a note of the room's metrics.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { Members } from '../../protocol/core/room/server/machine.ts'
 import {

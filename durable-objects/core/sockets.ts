@@ -13,8 +13,7 @@
 import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import {

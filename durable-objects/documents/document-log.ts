@@ -1,7 +1,7 @@
 // One object for each shared document. It holds the sockets and the storage for log-server.ts.
 // The platform holds back messages until earlier writes are on disk. So an entry that a client receives is stored.
 
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'

@@ -1,7 +1,7 @@
 // Checks the proofs of puts. The keys are made at first use and kept.
 
 import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'

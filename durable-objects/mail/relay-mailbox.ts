@@ -2,8 +2,8 @@
 // checks proofs. The platform sends answers only after the writes are on the disk.
 
 import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'

@@ -1,10 +1,8 @@
 // The messages between the connection managers of two peers. README.md has their layout.
 
-import { toBase64url } from '../core/base/base64url.ts'
-import { fromBase64url } from '../core/base/base64url-decoder.ts'
 import { Reader, WireError, Writer } from '../core/base/bytes.ts'
-import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { parsePeerId } from '../core/identity/peer-id-parser.ts'
+import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
+import { type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
 import { PEER_BYTES, SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import type { Limit } from './bandwidth/types.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'

@@ -1,8 +1,7 @@
 // Frames on the socket of a document. Each has 1 byte of type, a number of 4 bytes, and a payload.
 
-import { Reader, Writer } from '../core/base/bytes.ts'
+import { nameOf, Reader, Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { nameOf } from '../core/wire/frame-registry.ts'
 import { type LogPosition, NO_BYTES } from './entry.ts'
 
 /** Prefix of the subprotocol that holds the first `read` frame, in base64url. It saves a round trip. */

@@ -1,8 +1,8 @@
 // The members of a document, and the rules for what each may sign. The edge, the client and the
 // simulator decide with this class. It trusts signatures: crypto/signatures.ts checks them first.
 
-import { toBase64url } from '../core/base/base64url.ts'
 import { equalBytes, Reader } from '../core/base/bytes.ts'
+import { toBase64url } from '../core/base/encoding.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import {
   type DocumentRole,

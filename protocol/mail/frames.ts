@@ -2,9 +2,8 @@
 // load them. decodeMail throws only WireError.
 
 import { CHALLENGE_BYTES, STAMP_BYTES } from '../core/admission/layout.ts'
-import { Reader, WireError, Writer } from '../core/base/bytes.ts'
+import { nameOf, Reader, WireError, Writer } from '../core/base/bytes.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
-import { nameOf } from '../core/wire/frame-registry.ts'
 import { MAIL_FRAME, MAIL_PROOF } from './frame-types.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 import { readPriority, writePriority } from './priority-byte.ts'

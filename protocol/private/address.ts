@@ -4,8 +4,7 @@
 
 import { Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import type { PeerId } from '../core/identity/peer-id.ts'
-import { parsePeerId } from '../core/identity/peer-id-parser.ts'
+import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
 import { parsed } from '../mail/crypto/layout.ts'
 import { readId } from './frames.ts'
 

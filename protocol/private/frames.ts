@@ -7,8 +7,7 @@
 
 import { type Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { PEER_ID_BYTES, type PeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { parsePeerId } from '../core/identity/peer-id-parser.ts'
+import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
 import { isZero, parsed } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 

@@ -7,7 +7,7 @@ import { Datagrams } from '../../protocol/connections/datagrams.ts'
 import { encodeFrame, type Frame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../protocol/connections/limits.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { Random } from '../sim/random.ts'
 

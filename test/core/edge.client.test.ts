@@ -15,8 +15,7 @@ import { SCOPE } from '../../protocol/core/admission/layout.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../protocol/core/admission/limits.ts'
 import { mintPass, readPass } from '../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
 const suite = await openSuite()

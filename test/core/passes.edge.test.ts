@@ -12,7 +12,7 @@ import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts
 import { encodePassRequest, makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
 import { isStamped } from '../../protocol/core/admission/proof-of-work.ts'
 import { sha256Block, stampSearcher } from '../../protocol/core/admission/proof-of-work-solver.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'

@@ -4,7 +4,7 @@
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { setSocketCaller } from '../../protocol/core/access/socket-caller.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/request-limits.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'

@@ -2,8 +2,8 @@
 // close the socket.
 
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
   METADATA_BYTES_MAX,
   NAME_LENGTH_MAX,

@@ -5,7 +5,7 @@
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { CAPABILITY } from '../../protocol/core/admission/pass.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { TurnCredentials } from '../../protocol/core/edge/bootstrap.ts'
 import { TURN_ASKS_BURST } from '../../protocol/core/edge/turn/limits.ts'
 import type { GivenSettings } from '../../workers/core/settings/settings.ts'

@@ -2,7 +2,7 @@
 // honest peer has it.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { BLOCK_CHUNK_BYTES, EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/content-limits.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

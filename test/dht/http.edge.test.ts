@@ -1,10 +1,9 @@
 // The HTTP API of the DHT: storing and reading records, and refusing invalid ones.
 
 import { describe, expect, it } from 'vitest'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { blake3Of } from '../../protocol/dht/crypto/blake3.ts'
 import { verifyProvidedKey } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'

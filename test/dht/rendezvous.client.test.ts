@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { VISIT_LINGER_MS, VISIT_ROOMS_MAX } from '../../protocol/dht/content-limits.ts'
 import { checkNode } from '../../protocol/dht/mesh/crypto/node-id.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'

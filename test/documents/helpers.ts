@@ -7,8 +7,8 @@ import { type DocumentLink, parseLink } from '../../client/documents/document-li
 import type { SharedDocument } from '../../client/documents/index.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import type { Waypost } from '../../client/index.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { LOG_START } from '../../protocol/documents/entry.ts'
 import {

@@ -2,8 +2,7 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { TOKENS_BURST } from '../../protocol/core/room/server/limits.ts'
 import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'

@@ -2,7 +2,7 @@
 // error code, or is valid. The mailbox keeps working, and keeps its envelopes.
 
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'

@@ -6,7 +6,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Duplex } from 'node:stream'
 import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from '../../protocol/core/admission/layout.ts'
 import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'

@@ -2,7 +2,7 @@
 
 import { openSuite } from '../../client/core/crypto-suite.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
 import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'

@@ -1,6 +1,6 @@
 // Helpers for edge tests of mailboxes over HTTP.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
 import { type Answered, ask } from '../support/edge/request.ts'
 import { passFor, type TestPass } from '../support/passes.ts'

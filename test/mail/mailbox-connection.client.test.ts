@@ -7,7 +7,7 @@ import { type EdgeAccess, edgeDirectory } from '../../client/core/edge/edge-acce
 import { Edges } from '../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailboxConnection } from '../../client/mail/mailbox-connection.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -5,7 +5,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'c
 import { describe, expect, it } from 'vitest'
 import type { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
 import { readPass } from '../../protocol/core/admission/pass.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'

@@ -3,7 +3,7 @@
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { service } from '../monitoring/network.edge.ts'
 import { ask } from '../support/edge/request.ts'

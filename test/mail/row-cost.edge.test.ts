@@ -3,7 +3,7 @@
 
 import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { ask } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'

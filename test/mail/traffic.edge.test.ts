@@ -4,7 +4,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { ORIGIN } from '../support/edge/request.ts'
 import { upgrade } from '../support/edge/socket.ts'

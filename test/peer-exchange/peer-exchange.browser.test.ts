@@ -4,7 +4,7 @@
 // @module-tag slow
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { PageClient } from '../support/page-client.ts'

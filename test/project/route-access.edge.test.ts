@@ -5,8 +5,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../client/token.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'

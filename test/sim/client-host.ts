@@ -2,7 +2,7 @@
 // connected as in client/. The scenario makes direct connections (direct-line.ts), because the
 // negotiation of browsers is not simulated.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
 import { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'

@@ -8,7 +8,7 @@ import {
   type RoomLists,
   settingOfRoom,
 } from '../../protocol/agreement/settings.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { addressOf, keyedHash } from '../core/middleware/client-address.ts'

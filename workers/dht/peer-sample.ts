@@ -1,7 +1,7 @@
 // A few peers of a network, for clients that look for other edges and peers. Only peers that published an
 // announcement are in it, from as many regions as possible.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   BOOTSTRAP_PEERS_AGE_MS,

@@ -1,8 +1,7 @@
 // Reads the key in a request: the CID of content, the PeerId of a peer, or the multihash of any key.
 
 import { CID } from 'multiformats/cid'
-import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { isPeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { BLAKE3, type HashCode, type Key, SHA2_256 } from '../../protocol/dht/types.ts'
 
 export interface NamedKey {

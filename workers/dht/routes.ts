@@ -1,8 +1,8 @@
 // The DHT over HTTP: records by key, the peers closest to a target, and the providers of a key. Reads need no pass.
 // Writes are verified before a shard sees them.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { REGIONS, type Region } from '../../protocol/core/edge/regions.ts'

@@ -1,7 +1,7 @@
 // Keeps values in the cache of the data centre, which is nearer than any shard. A value is stored under its own
 // digest, so it never changes. Signed records are never cached, because they may be replaced. Readers verify both.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { DHT_CACHE_ABSENT_MS } from '../../protocol/dht/limits.ts'
 import type { CacheableRecord } from '../../protocol/dht/record-cache.ts'
 import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/value.ts'

@@ -1,6 +1,6 @@
 // Shared documents: opens the socket of a document's log, and says which documents have changed.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   DOCUMENT_HEADERS,

@@ -3,7 +3,7 @@
 
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type {

@@ -1,7 +1,6 @@
 // Envelopes of a mailbox over HTTP. Anyone can send one. Only the owner can read and delete them.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import {
   MAILBOX_ACK_IDS_MAX,

@@ -2,8 +2,7 @@
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/layout.ts'
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'

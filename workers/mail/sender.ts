@@ -1,7 +1,6 @@
 // What a mailbox learns about a sender: a hash of its network address, and its stamp for a prekey.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
   PREKEY_STAMP_CONTENT,
   type ProofContext,

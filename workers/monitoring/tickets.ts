@@ -1,8 +1,8 @@
 // A ticket names the provider and the address prefix of a tab, and the edge signs it. A client gives its ticket to a peer, and the peer
 // shows it when it reports their attempt. So neither end can claim another provider, or vote as many networks.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
 import { TICKET_VALID_HOURS } from '../../protocol/monitoring/limits.ts'

@@ -1,6 +1,6 @@
 // The topology of a network: its peers and the links between them, up to a limit. Also finds a single peer.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/monitoring/limits.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'

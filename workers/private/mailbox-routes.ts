@@ -1,11 +1,9 @@
 // Routes of the mailboxes for private messages. They are mail's objects, under ids of their own.
 // So ordinary mail never sees a private message, and never answers one with a receipt.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'

@@ -1,6 +1,6 @@
 // Topics: admits a subscriber as a room would, and finds the relay object that has room for it.
 
-import { toBase64url } from '../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   isNode,

@@ -1,7 +1,7 @@
 // Named channels of one room, or of the client: typed messages, requests with replies, and messages that wait for a listener.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'

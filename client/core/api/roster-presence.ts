@@ -1,8 +1,8 @@
 // Presence in large rooms. The edge keeps it in the roster, encrypted with a key that members give each other. So a newcomer needs
 // a link to one member, not to all, to see everyone. Loaded when a room becomes large.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientParts } from '../client-parts.ts'

@@ -1,8 +1,8 @@
 // Asks an edge about itself with GET /v1/bootstrap: ICE servers, the client's region, and other edges.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type AttemptInfo,

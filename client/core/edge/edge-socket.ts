@@ -1,6 +1,7 @@
 // Sockets to an edge, for a machine that keeps one open (protocol/core/reconnecting-socket/): gets the pass, opens the socket, and reports what
 // happens on it.
 
+import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type {
@@ -10,7 +11,6 @@ import type {
 import {
   CLOSE_CODE_BASE,
   CLOSE_RECONNECTING,
-  nameOf,
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'

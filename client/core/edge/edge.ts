@@ -8,7 +8,7 @@ import {
   makeClientChallenge,
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'

@@ -11,7 +11,7 @@ import {
   sha256Block,
   stampSearcher,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 

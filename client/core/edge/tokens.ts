@@ -7,8 +7,8 @@
 // refusal of that token is remembered, and the application's server is asked again only when there is a reason to.
 
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { ConnectOptions } from '../api/types.ts'

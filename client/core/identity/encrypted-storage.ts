@@ -1,6 +1,6 @@
 // The storage of a kept identity: entries are encrypted, then written to a database of the device.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'

@@ -1,6 +1,6 @@
 // The identity of this client: its key, its peer id (a hash of the key), and the id of this connection.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,8 +1,8 @@
 // A circuit joins two tabs through a third, without the edge. To the link it looks like a room of
 // two: it relays encrypted records, and the signals for a direct connection.
 
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/types.ts'
 import type { ClientParts } from '../client-parts.ts'

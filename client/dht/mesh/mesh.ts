@@ -1,8 +1,8 @@
 // Makes this client a node of the mesh, which exchanges DHT records with connected peers. The DHT uses the mesh in addition to the edge.
 // While no edge is available, it uses only the mesh.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'

@@ -1,6 +1,6 @@
 // `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while its pages are closed.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Waypost } from '../../core/api/types.ts'
 import type { EdgeAccess } from '../../core/edge/edge-access.ts'

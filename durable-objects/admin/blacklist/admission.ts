@@ -18,7 +18,7 @@ import {
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { OffenceCounter, type OffenceReport, offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { ConnectedObject, PeerAdmission, Refusal } from '../../core/feature.ts'
 
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */

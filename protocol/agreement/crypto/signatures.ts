@@ -1,7 +1,7 @@
 // Signs and checks vertices, votes and proofs. This is the port between the machines and ML-DSA: they get only what passed here.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { concat, type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'
 import { SIGNERS_MAX } from '../limits.ts'

@@ -1,13 +1,11 @@
 // The bytes of vertices and messages. README.md has the layouts. Decoding hashes, so it is asynchronous. It checks no signature.
 
-import { toBase64url } from '../../core/base/base64url.ts'
-import { fromBase64url } from '../../core/base/base64url-decoder.ts'
 import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
+import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
 import { peerIdOf } from '../../core/identity/keys.ts'
-import { PEER_ID_BYTES, peerIdText } from '../../core/identity/peer-id.ts'
-import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
+import { PEER_ID_BYTES, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { isRuleKey } from '../ledger.ts'
 import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'

@@ -2,8 +2,8 @@
 // one is tagged with the fingerprint that admitted it, and is closed when the fingerprint changes (decision 42).
 
 import { sha256 } from '@noble/hashes/sha2.js'
-import { toBase64url } from '../base/base64url.ts'
 import { utf8 } from '../base/bytes.ts'
+import { toBase64url } from '../base/encoding.ts'
 import { memoized } from '../edge/settings/setting-types.ts'
 
 /** Add a setting here if changing it can turn away a client that was admitted before. */

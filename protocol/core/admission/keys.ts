@@ -1,10 +1,9 @@
 // Derives the edge's keys from its secret: one for passes, and one for the challenges of each day.
 
-import { fromBase64url } from '../base/base64url-decoder.ts'
 import { Writer } from '../base/bytes.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
-import type { Hash } from '../crypto/suite.ts'
-import { SIZES } from '../crypto/suite.ts'
+import { type Hash, SIZES } from '../crypto/suite.ts'
 
 /** A shorter secret could be guessed. In base64url these are 43 letters, as `openssl rand 32` gives. */
 export const SECRET_BYTES_MIN = 32

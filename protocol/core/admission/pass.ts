@@ -4,9 +4,8 @@
 //
 // 63 bytes, and so exactly 84 letters of base64url, with one spelling. The expiry is in seconds.
 
-import { toBase64url } from '../base/base64url.ts'
-import { fromBase64url } from '../base/base64url-decoder.ts'
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
+import { fromBase64url, toBase64url } from '../base/encoding.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
 import { NETWORK_TAG_BYTES, networkTag } from './audience.ts'

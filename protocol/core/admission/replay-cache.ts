@@ -1,7 +1,7 @@
 // Remembers which challenges were answered lately, so that a copied request is refused, and so that one stamp cannot cause many signature
 // checks. An edge has many isolates, and each remembers only its own. So this is a limit, not a guarantee.
 
-import { toBase64url } from '../base/base64url.ts'
+import { toBase64url } from '../base/encoding.ts'
 import { CHALLENGE_LIFETIME_MS, CHALLENGE_TRIES_MAX, SPENT_REMEMBERED_MAX } from './limits.ts'
 
 export class ReplayCache {

@@ -1,6 +1,6 @@
 // X-Wing from parts: X25519 by WebCrypto, which is twenty times as fast as JavaScript, and ML-KEM by WebCrypto or noble.
 
-import { fromBase64url } from '../base/base64url-decoder.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, lattice } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, concat, type Kem, SIZES } from './suite.ts'

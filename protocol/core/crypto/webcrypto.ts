@@ -96,7 +96,7 @@ export function nativeKem(subtle: Subtle): Kem {
 async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
   const bytes = await rawPublicKey(subtle, key, 'encapsulateBits').catch(async () => {
     const jwk = (await subtle.exportKey('jwk', key)) as { readonly pub: string }
-    return (await import('../base/base64url-decoder.ts')).fromBase64url(jwk.pub) ?? new Uint8Array()
+    return (await import('../base/encoding.ts')).fromBase64url(jwk.pub) ?? new Uint8Array()
   })
   checkSize(bytes, SIZES.kemPublicKey)
   return bytes

@@ -1,8 +1,8 @@
 // The encrypted broadcasts of one room. Delivery is best effort: a frame that cannot be decrypted is reported with a `drop` effect, and
 // recovering it is up to the host. Calls are queued and resolve in the order in which they were made. Perform their effects in that order.
 
-import { toBase64url } from '../base/base64url.ts'
 import { equalBytes, utf8 } from '../base/bytes.ts'
+import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'

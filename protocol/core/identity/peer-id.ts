@@ -1,14 +1,23 @@
-// A PeerId: 32 bytes on the wire; as text the multibase base32 form of its SHA-256 multihash, as IPFS tools print it.
+// A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As text, it is the multibase base32
+// form of that multihash, which is how IPFS tools print it.
+
+import type { Codec } from '../base/codec.ts'
 
 declare const peerIdBrand: unique symbol
-/** The text form. */
+/** A peer id in its text form. */
 export type PeerId = string & { readonly [peerIdBrand]: true }
 
 export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
-export const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
-/** `bciq` and the next letter hold the multihash prefix. The last letter ends in three zero bits, so an id has one spelling. */
+const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
+/** `bciq` and the next character hold the multihash prefix. The last character must end in three zero bits, so an id has only one spelling. */
 export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
+
+/** A peer id as a field of a binary format. */
+export const peerIdCodec: Codec<PeerId> = {
+  write: (id, to) => to.bytes(parsePeerId(id)),
+  read: (from) => peerIdText(from.bytes(PEER_ID_BYTES)),
+}
 
 export function peerIdText(bytes: Uint8Array): PeerId {
   if (bytes.length !== PEER_ID_BYTES)
@@ -16,7 +25,13 @@ export function peerIdText(bytes: Uint8Array): PeerId {
   const multihash = new Uint8Array(MULTIHASH_SHA256.length + PEER_ID_BYTES)
   multihash.set(MULTIHASH_SHA256)
   multihash.set(bytes, MULTIHASH_SHA256.length)
-  return `b${base32(multihash)}` as PeerId
+  return `b${toBase32(multihash)}` as PeerId
+}
+
+/** Returns the 32 bytes of a peer id. Throws if the text is not a peer id. */
+export function parsePeerId(text: string): Uint8Array {
+  checkPeerId(text)
+  return fromBase32(text.slice(1)).slice(-PEER_ID_BYTES)
 }
 
 export function checkPeerId(text: string): asserts text is PeerId {
@@ -28,20 +43,36 @@ export function isPeerId(text: string): text is PeerId {
   return typeof text === 'string' && PEER_ID_FORM.test(text)
 }
 
-/** Makes the string at once. Adding letter by letter makes a string for each. */
-function base32(bytes: Uint8Array): string {
+/** Builds the string in one step, because appending each character would allocate a new string every time. */
+function toBase32(bytes: Uint8Array): string {
   const codes: number[] = []
   let bits = 0
-  let held = 0
+  let pending = 0
   for (let at = 0; at < bytes.length; at++) {
-    held = (held << 8) | (bytes[at] as number)
+    pending = (pending << 8) | (bytes[at] as number)
     bits += 8
     while (bits >= 5) {
       bits -= 5
-      codes.push(BASE32_ALPHABET.charCodeAt((held >>> bits) & 31))
-      held &= (1 << bits) - 1
+      codes.push(BASE32_ALPHABET.charCodeAt((pending >>> bits) & 31))
+      pending &= (1 << bits) - 1
     }
   }
-  if (bits > 0) codes.push(BASE32_ALPHABET.charCodeAt((held << (5 - bits)) & 31))
+  if (bits > 0) codes.push(BASE32_ALPHABET.charCodeAt((pending << (5 - bits)) & 31))
   return String.fromCharCode(...codes)
+}
+
+function fromBase32(text: string): Uint8Array {
+  const bytes: number[] = []
+  let bits = 0
+  let pending = 0
+  for (const digit of text) {
+    pending = (pending << 5) | BASE32_ALPHABET.indexOf(digit)
+    bits += 5
+    if (bits >= 8) {
+      bits -= 8
+      bytes.push((pending >>> bits) & 255)
+      pending &= (1 << bits) - 1
+    }
+  }
+  return Uint8Array.from(bytes)
 }

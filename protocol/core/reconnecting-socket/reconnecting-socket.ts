@@ -5,15 +5,10 @@
 // machine cannot spin.
 
 import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../admission/limits.ts'
+import { nameOf } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
-import {
-  CLOSE_CODE_BASE,
-  KEEP_ALIVE_PING,
-  nameOf,
-  REFUSAL,
-  type RefusalCode,
-} from '../wire/frame-registry.ts'
+import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import {
   JOIN_TIMEOUT_MS,
   KEEP_ALIVE_MAX_MS,

@@ -1,6 +1,6 @@
 // The client's half of an upgrade request. upgrade-headers.ts has the edge's half.
 
-import { toBase64url } from '../base/base64url.ts'
+import { toBase64url } from '../base/encoding.ts'
 import { encode } from '../wire/codec.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
 import type { JoinFrame } from '../wire/frames.ts'

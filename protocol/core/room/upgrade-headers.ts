@@ -4,7 +4,7 @@
 // that the pass belongs to the peer in the frame. Then it sends the frame and the pass's grant to the room, in headers that only the Worker
 // sets. So the room trusts the Worker, never the client.
 
-import { fromBase64url } from '../base/base64url-decoder.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import { tryDecode } from '../wire/codec.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
 import type { JoinFrame } from '../wire/frames.ts'

@@ -1,8 +1,7 @@
 // The frames of streams. Many share one message of the lane, so each has a length, unlike the
 // frames of a socket. This code loads only with streams.
 
-import { Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
-import { nameOf } from '../wire/frame-registry.ts'
+import { nameOf, Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
 
 /**
  * Numbers and layouts. A message of the lane begins with 4 sender's instance + 4 receiver's instance (0: not known). No other frame has

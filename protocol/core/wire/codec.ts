@@ -1,14 +1,13 @@
 // encode and decode for every frame of the registry. A layout names the fields of a frame in their order, each with its type. decode throws
 // WireError and nothing else.
 
-import { Reader, WireError, Writer } from '../base/bytes.ts'
+import { nameOf, Reader, WireError, Writer } from '../base/bytes.ts'
 import {
   DECLINE,
   FRAME,
   type FrameKind,
   LANE,
   LEFT,
-  nameOf,
   PAYLOAD_AT,
   PEER_BYTES,
   REFUSAL,

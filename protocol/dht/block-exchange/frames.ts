@@ -6,8 +6,8 @@
 //
 // All other bytes are errors, and end the exchange with this peer.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { Writer } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { BLOCK_BYTES_MAX } from '../content-limits.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 

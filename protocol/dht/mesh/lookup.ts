@@ -1,7 +1,7 @@
 // The state of one lookup that this node started: its paths, their results, and when it is complete.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { compareVersions } from '../records/precedence.ts'
 import type { Key } from '../types.ts'
 import { byDistance, type NodeId } from './distance.ts'

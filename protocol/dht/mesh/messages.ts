@@ -1,7 +1,6 @@
 // Encodes and decodes the messages of the mesh. Messages with extra bytes at the end are malformed. README.md shows each message.
 
-import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
-import { nameOf } from '../../core/wire/frame-registry.ts'
+import { nameOf, Reader, WireError, Writer } from '../../core/base/bytes.ts'
 import type { Key } from '../types.ts'
 import { NODE_BYTES, type NodeId } from './distance.ts'
 import { MESH_FRAME, MESH_REFUSAL, type MeshFrameKind, type MeshRefusal } from './frame-types.ts'

@@ -1,7 +1,7 @@
 // Records and providers that a node stores for others, by key. All are verified. When the store is full, it deletes the keys farthest from
 // the node.
 
-import { toBase64url } from '../../core/base/base64url.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { compareVersions } from '../records/precedence.ts'

@@ -1,7 +1,7 @@
 // Stores this node's own records in the mesh again and again. Only the owner does so. Other nodes do not copy records to each other,
 // because the receiver could not check the reason. So a record disappears soon after its owner has left.
 
-import { toBase64url } from '../../core/base/base64url.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import type { Key } from '../types.ts'
 import { MESH_PUBLISHED_MAX, MESH_REPUBLISH_MS } from './limits.ts'
 import type { Checked, PublicationKind } from './types.ts'

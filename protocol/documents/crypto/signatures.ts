@@ -1,7 +1,7 @@
 // Hashes, signs and verifies the entries of one document.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import { concat, type Hash, type SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'

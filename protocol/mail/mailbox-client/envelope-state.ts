@@ -2,7 +2,7 @@
 // no answer and may be lost with its socket. Then the mailbox sends the envelope again. If it was acknowledged, it is acknowledged again.
 // If it is held, it is not handed over twice.
 
-import { toBase64url } from '../../core/base/base64url.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { MAILBOX_ACK_IDS_MAX, MAILBOX_ACKED_IDS_KEPT, MAILBOX_HELD_WINDOWS } from '../mailbox/limits.ts'
 import type { MailboxWindow } from './types.ts'
 

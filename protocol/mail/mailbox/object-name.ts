@@ -2,8 +2,7 @@
 // The mailboxes of further devices end with their slot (device-list.ts).
 
 import { isNetworkName } from '../../core/base/names.ts'
-import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
+import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
 
 export interface MailboxPlace {
   readonly network: string

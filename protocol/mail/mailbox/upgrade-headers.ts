@@ -1,8 +1,7 @@
 // How a socket to a mailbox is opened. An owner sends its hello and its pass as subprotocols of the upgrade request. The Worker checks that
 // the pass belongs to the owner. It passes the hello to the object in a header that only the Worker can set.
 
-import { toBase64url } from '../../core/base/base64url.ts'
-import { fromBase64url } from '../../core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../core/wire/frame-registry.ts'
 import { MAIL_SUBPROTOCOL_PREFIX } from '../frame-types.ts'
 import { encodeMail, type HelloFrame, tryDecodeMail } from '../frames.ts'

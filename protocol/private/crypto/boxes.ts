@@ -6,8 +6,7 @@
 
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { concat, type KemKeyPair, type Suite } from '../../core/crypto/suite.ts'
-import type { PeerId } from '../../core/identity/peer-id.ts'
-import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
+import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
 import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, readId, SEAL_BYTES } from '../frames.ts'

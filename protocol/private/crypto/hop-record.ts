@@ -5,8 +5,7 @@
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
-import type { PeerId } from '../../core/identity/peer-id.ts'
-import { parsePeerId } from '../../core/identity/peer-id-parser.ts'
+import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 
 export interface HopKey {
   readonly key: Uint8Array

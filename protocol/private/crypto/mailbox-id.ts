@@ -1,8 +1,8 @@
 // The id of a user's mailbox for private messages. The user shows the salt to the edge and to its
 // delivery hop. Both know who the user is, so no other peer can claim the mailbox.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { utf8 } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 

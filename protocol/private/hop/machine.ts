@@ -1,8 +1,8 @@
 // A hop. It collects the cells of a tick, and forwards them together and in random order when
 // its turn comes. A delivery hop also sends each of its users one cell in every tick.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import type { DropReason } from '../../core/base/drops.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { BoxContent } from '../crypto/boxes.ts'

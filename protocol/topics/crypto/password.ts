@@ -1,7 +1,7 @@
 // The keys of a topic with a password: a tag that finds its relay, and the encryption of bodies.
 
-import { toBase64url } from '../../core/base/base64url.ts'
 import { utf8 } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'

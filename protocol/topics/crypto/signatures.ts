@@ -1,7 +1,7 @@
 // Signs and verifies the speakers and messages of one topic. Decision 26 says why messages use Ed25519.
 
-import { fromBase64url } from '../../core/base/base64url-decoder.ts'
 import { equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { fromBase64url } from '../../core/base/encoding.ts'
 import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
 import { concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'

@@ -12,7 +12,7 @@ import {
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GRANT_HEADER, JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'

@@ -10,7 +10,7 @@ import {
   makeClientChallenge,
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'

@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/layout.ts'
 import {

@@ -1,8 +1,8 @@
 // Members of a room, the room that relays their frames, and their links. Shared by the broadcast
 // tests. Sent messages wait in queues until a test delivers them.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { BroadcastDrop } from '../../../protocol/core/group-encryption/drops.ts'
 import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
 import { connect } from '../../support/relay-client.ts'
 

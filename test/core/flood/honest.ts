@@ -12,8 +12,7 @@ import {
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'

@@ -1,7 +1,7 @@
 // Each transition in protocol/core/room/client/README.md, and the behaviour around them.
 
 import { describe, expect, it } from 'vitest'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   JOIN_TIMEOUT_MS,

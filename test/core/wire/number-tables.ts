@@ -1,7 +1,7 @@
 // Checks tables of numbers on the wire. The core and each feature have tables of their own.
 
 import { describe, expect, it } from 'vitest'
-import { nameOf } from '../../../protocol/core/wire/frame-registry.ts'
+import { nameOf } from '../../../protocol/core/base/bytes.ts'
 
 type Table = Readonly<Record<string, number>>
 

@@ -1,7 +1,7 @@
 // An owner and its mailbox socket. The test plays the mailbox, and may send any frame. The scene checks the invariants
 // of the machine.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode } from '../../../protocol/core/wire/codec.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'

@@ -11,8 +11,8 @@
 // Delivery: an owner with room in its window has been sent all envelopes that were answered before. If it then sends a
 // request and gets the answer, the envelopes must have arrived first. The same is true for the last page.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { EnvelopeFrame } from '../../../protocol/mail/frames.ts'
 

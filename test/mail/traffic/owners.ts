@@ -2,8 +2,7 @@
 // pages. They acknowledge envelopes in batches, early or late, and repeat acknowledgements that may be lost, like the
 // client.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail } from '../../../protocol/mail/frames.ts'

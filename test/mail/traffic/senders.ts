@@ -1,7 +1,7 @@
 // Senders that write to mailboxes without end. Each has a few lines, which are a mailbox and a priority. In each line
 // it sends one envelope after another, and repeats it until there is an answer.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../participants.ts'

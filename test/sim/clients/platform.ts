@@ -1,8 +1,8 @@
 // The globals that the product sees in the simulation: clocks, timers, random numbers, cryptography and the network. Each of them acts for
 // the realm that runs now.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { cheapSuite, checksum } from '../cheap-suite.ts'
 import { KEY_SIZES } from './bundle.ts'

@@ -3,9 +3,8 @@
 // them to another member, or change them.
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id-parser.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { parsePeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { decode, encode } from '../../../protocol/core/wire/codec.ts'

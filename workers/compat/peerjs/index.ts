@@ -9,8 +9,8 @@ import {
   peerjsError,
   peerjsShardOf,
 } from '../../../protocol/compat/peerjs/signals.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'

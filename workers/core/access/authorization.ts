@@ -9,7 +9,7 @@ import {
   TOKEN_LENGTH_MAX,
 } from '../../../protocol/core/access/access.ts'
 import { type Lease, leaseLifetimeMs, leaseOf } from '../../../protocol/core/access/lease.ts'
-import { fromBase64url } from '../../../protocol/core/base/base64url-decoder.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName, MEMBERS_PREFIX } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'

@@ -3,8 +3,8 @@
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { payerOf } from '../budget.ts'
 import { admitPeer, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'

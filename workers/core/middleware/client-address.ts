@@ -1,8 +1,8 @@
 // The address that a request comes from, for limits: an IPv4 address, or the /64 of IPv6 that one household has.
 // Durable Objects get a keyed hash of it. So they can count sockets, and know no address.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { keptHmacKeys } from '../../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'

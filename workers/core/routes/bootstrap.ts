@@ -1,6 +1,6 @@
 // The first request of a client. It gets the versions, limits, ICE servers, other edges, and a challenge for its first pass.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import { bootstrapLimits, type PathInfo, type Relay } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'

@@ -1,6 +1,6 @@
 // Opens the socket of a room.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import {

@@ -3,7 +3,7 @@
 import { leaseHeader } from '../../../protocol/core/access/lease.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { leaseRoute } from '../access/authorization.ts'
 import { payerOf } from '../budget.ts'

@@ -1,6 +1,6 @@
 // Gives a peer the ICE servers of the deployment, and short-lived credentials if there is a TURN server among them.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { TURN_RETRY_MS, TURN_SERVERS_MAX } from '../../../protocol/core/edge/turn/limits.ts'
 import type { EdgeContext, Routes } from '../feature.ts'

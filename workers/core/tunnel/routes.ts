@@ -2,8 +2,8 @@
 // The Worker opens the socket by its usual route. So the same checks and limits apply, and the
 // objects do not know of tunnels. docs/decisions/0027-http-tunnels.md says why.
 
-import { toBase64url } from '../../../protocol/core/base/base64url.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
 import { passCheck } from '../admission-context.ts'

@@ -1,7 +1,6 @@
 // The format of a tunnel: each event of the socket is one line of JSON, in both directions.
 
-import { toBase64url } from '../../base/base64url.ts'
-import { fromBase64url } from '../../base/base64url-decoder.ts'
+import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 
 export type TunnelEvent =
   /** The first event of the edge. The client shows the key with each request. */

@@ -4,9 +4,8 @@
 //
 // The check is a hash of the text. It tells a damaged text from a wrong passphrase, and does not help an attacker to guess.
 
-import { toBase64url } from '../../base/base64url.ts'
-import { fromBase64url } from '../../base/base64url-decoder.ts'
 import { equalBytes } from '../../base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
 import { IDENTITY_BACKUP_LABEL } from './labels.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'

@@ -8,8 +8,8 @@
 // An entry that is moved to another place does not open. An old entry put back in its own place does: nothing on the
 // device can tell. IVs are random. One key may encrypt 2^32 entries, which is ten a second for thirteen years.
 
-import { toBase64url } from '../../base/base64url.ts'
 import { Reader, utf8, Writer } from '../../base/bytes.ts'
+import { toBase64url } from '../../base/encoding.ts'
 import { concat, SIZES } from '../../crypto/suite.ts'
 import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from './labels.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'

@@ -9,8 +9,8 @@
 // A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
 // `absent` member, because a member without a socket cannot renew its access.
 
-import { toBase64url } from '../../base/base64url.ts'
 import { equalBytes } from '../../base/bytes.ts'
+import { toBase64url } from '../../base/encoding.ts'
 import { WaypostError } from '../../base/errors.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { type PeerId, peerIdText } from '../../identity/peer-id.ts'

@@ -1,8 +1,7 @@
 // The key with which an edge signs its pushes (VAPID, RFC 8292). It is derived from PUSH_SECRET, so an operator needs no key tool.
 
-import { toBase64url } from '../../../core/base/base64url.ts'
-import { fromBase64url } from '../../../core/base/base64url-decoder.ts'
 import { utf8 } from '../../../core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../core/base/encoding.ts'
 import { VAPID_LIFETIME_S } from '../limits.ts'
 
 /** The parts of WebCrypto that are used here. */

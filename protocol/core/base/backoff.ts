@@ -1,0 +1,17 @@
+// Exponential backoff for everything that retries.
+
+import type { Random } from './machine-interface.ts'
+
+/**
+ * Returns the delay before a retry: `baseMs` for retry number 0, then twice as long each time, up to `maxMs`.
+ *
+ * With `random`, the delay is drawn from the upper half of that range. Use this jitter where many clients may fail at the same
+ * moment, so that they do not all retry together.
+ *
+ * @example
+ * backoffMs(3, 500, 30_000) // 4000
+ */
+export function backoffMs(retry: number, baseMs: number, maxMs: number, random?: Random): number {
+  const delayMs = Math.min(maxMs, baseMs * 2 ** retry)
+  return random === undefined ? delayMs : (delayMs * (1 + random())) / 2
+}

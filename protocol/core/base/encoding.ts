@@ -1,0 +1,53 @@
+// Text encodings of bytes: hexadecimal, and base64url without padding.
+
+const BASE64URL_ALPHABET = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
+
+export function toBase64url(bytes: Uint8Array): string {
+  let text = ''
+  for (let i = 0; i < bytes.length; i += 3) {
+    const left = bytes.length - i
+    const word = ((bytes[i] ?? 0) << 16) | ((bytes[i + 1] ?? 0) << 8) | (bytes[i + 2] ?? 0)
+    for (let digit = 0; digit <= Math.min(left, 3); digit++)
+      text += BASE64URL_ALPHABET[(word >>> (18 - 6 * digit)) & 63]
+  }
+  return text
+}
+
+/** Digit values by character code. Decoding must be fast, because the edge decodes 7,000 characters from each new visitor before any check. */
+const NO_VALUE = 255
+const VALUES = new Uint8Array(128).fill(NO_VALUE)
+for (let value = 0; value < BASE64URL_ALPHABET.length; value++)
+  VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
+
+/** Returns undefined unless the text is exactly what `toBase64url` produces, so every value has only one spelling. */
+export function fromBase64url(text: string): Uint8Array | undefined {
+  const bytes = new Uint8Array((text.length * 3) >>> 2)
+  let pending = 0
+  let bits = 0
+  let at = 0
+  for (let i = 0; i < text.length; i++) {
+    const value = VALUES[text.charCodeAt(i)] ?? NO_VALUE
+    if (value === NO_VALUE) return undefined
+    pending = ((pending << 6) | value) & 0xffff
+    bits += 6
+    if (bits >= 8) {
+      bits -= 8
+      bytes[at++] = (pending >>> bits) & 255
+      pending &= (1 << bits) - 1
+    }
+  }
+  return bits === 6 || pending !== 0 ? undefined : bytes
+}
+
+const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
+
+export function toHex(bytes: Uint8Array): string {
+  const pairs: string[] = []
+  for (const byte of bytes) pairs.push(HEX[byte] as string)
+  return pairs.join('')
+}
+
+/** Does not validate the text, so use it only on the output of `toHex`. */
+export function fromHex(text: string): Uint8Array {
+  return Uint8Array.from(text.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
+}

@@ -1,0 +1,77 @@
+// Splits a byte stream into length-prefixed frames, however the transport has chunked it.
+
+import { WireError } from './bytes.ts'
+import { KIB, NO_BYTES } from './units.ts'
+
+/** Frames up to this size are allocated at once. Larger ones grow as their bytes arrive, so a false length costs us little. */
+const PREALLOCATED_BYTES_MAX = 64 * KIB
+
+/**
+ * @example
+ * // Each frame begins with the length of its payload in two bytes.
+ * const splitter = new FrameSplitter(2, (header) => (header.length < 2 ? undefined : 2 + new Reader(header).u16()))
+ * for (const frame of splitter.push(chunk)) onPayload(frame.subarray(2))
+ */
+export class FrameSplitter {
+  readonly #header: Uint8Array
+  readonly #frameLength: (header: Uint8Array) => number | undefined
+  #frame = NO_BYTES
+  #length: number | undefined
+  #received = 0
+
+  /**
+   * @param frameLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them. Returns the length of the
+   * whole frame including its header, or undefined if it needs more bytes. It should throw if the frame is invalid or too long.
+   */
+  constructor(headerBytesMax: number, frameLength: (header: Uint8Array) => number | undefined) {
+    this.#header = new Uint8Array(headerBytesMax)
+    this.#frameLength = frameLength
+  }
+
+  /** True while a frame has begun but is not complete. */
+  get hasPartialFrame(): boolean {
+    return this.#received > 0
+  }
+
+  /** Yields each frame that the chunk completes, with its header, in a buffer of its own. After an error, discard the splitter. */
+  *push(chunk: Uint8Array): Generator<Uint8Array<ArrayBuffer>, void> {
+    for (let unread = chunk; unread.length > 0; ) {
+      const length = this.#length ?? this.#readHeader(unread)
+      if (length === undefined) return
+      const part = unread.subarray(0, length - this.#received)
+      unread = unread.subarray(part.length)
+      this.#append(part, length)
+      if (this.#received < length) return
+      const frame = this.#frame
+      this.#frame = NO_BYTES
+      this.#length = undefined
+      this.#received = 0
+      yield frame
+    }
+  }
+
+  /** Consumes the bytes only if they do not yet reveal the length. */
+  #readHeader(unread: Uint8Array): number | undefined {
+    const part = unread.subarray(0, this.#header.length - this.#received)
+    this.#header.set(part, this.#received)
+    const headerBytes = this.#received + part.length
+    this.#length = this.#frameLength(this.#header.subarray(0, headerBytes))
+    if (this.#length !== undefined) {
+      this.#frame = new Uint8Array(Math.min(this.#length, PREALLOCATED_BYTES_MAX))
+      this.#frame.set(this.#header.subarray(0, this.#received))
+    } else if (headerBytes === this.#header.length) throw new WireError('bad-value')
+    else this.#received = headerBytes
+    return this.#length
+  }
+
+  #append(part: Uint8Array, length: number): void {
+    const needed = this.#received + part.length
+    if (needed > this.#frame.length) {
+      const larger = new Uint8Array(Math.min(length, 4 * needed))
+      larger.set(this.#frame)
+      this.#frame = larger
+    }
+    this.#frame.set(part, this.#received)
+    this.#received = needed
+  }
+}

@@ -1,0 +1,51 @@
+// Promise helpers for the hosts: the client, the Worker and the Durable Objects. They live here because protocol/ is the only layer
+// that all three may import. This is the one file in protocol/ that may use a timer, and machines never import it.
+
+declare function setTimeout(callback: () => void, ms: number): unknown
+declare function clearTimeout(timer: unknown): void
+
+/**
+ * Waits at most `ms` for a promise. After that, it rejects, or settles with whatever `onTimeout` returns or throws. The work is not
+ * cancelled, and may still take effect. The timer is cleared as soon as the promise settles, so it never keeps a Durable Object awake.
+ *
+ * @example
+ * const stats = await withDeadline(shard.stats(), 2_000, () => undefined)
+ */
+export function withDeadline<Value, Fallback = never>(
+  promise: PromiseLike<Value>,
+  ms: number,
+  onTimeout: () => Fallback = () => {
+    throw new Error(`timed out after ${ms} ms`)
+  },
+): Promise<Value | Fallback> {
+  const expiry = Promise.withResolvers<void>()
+  const timer = setTimeout(() => expiry.resolve(), ms)
+  return Promise.race([promise, expiry.promise.then(onTimeout)]).finally(() => clearTimeout(timer))
+}
+
+/**
+ * Returns a function that calls `load` on first use and shares the result with all later callers. A failure is not cached, so the
+ * next call tries again, for example after the network has come back.
+ *
+ * @example
+ * const loadStreams = lazy(() => import('./streams.ts').then(({ Streams }) => new Streams(host)))
+ */
+export function lazy<Value>(load: () => Promise<Value>): Lazy<Value> {
+  const get: Lazy<Value> & { promise: Promise<Value> | undefined } = Object.assign(
+    () => {
+      get.promise ??= load().catch((error: unknown) => {
+        get.promise = undefined
+        throw error
+      })
+      return get.promise
+    },
+    { promise: undefined },
+  )
+  return get
+}
+
+export interface Lazy<Value> {
+  (): Promise<Value>
+  /** The load that is in progress or has succeeded. Reading it does not start one. */
+  readonly promise: Promise<Value> | undefined
+}
