@@ -1,6 +1,6 @@
 // `npx waypost doctor`: says in plain words why peers do not connect.
 
-import { hostOf } from '../client/core/features/feature-registry.ts'
+import { hostOf } from '../client/core/host/feature-registry.ts'
 import { connect } from '../client/index.ts'
 
 import { tokenFor } from './admin-api.ts'

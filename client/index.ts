@@ -1,6 +1,6 @@
 // The API on one screen.
 
-import type { Identities } from './core/api/types.ts'
+import type { Identities } from './core/api.ts'
 
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
@@ -16,7 +16,6 @@ export type {
   Identities,
   IncomingFile,
   JoinOptions,
-  KeptIdentity,
   MailOptions,
   MailReceipt,
   MessageInfo,
@@ -24,6 +23,7 @@ export type {
   Peer,
   PeerId,
   PeerState,
+  PersistentIdentity,
   Receipt,
   Room,
   RoomChannel,
@@ -34,7 +34,7 @@ export type {
   Transfer,
   Via,
   Waypost,
-} from './core/api/types.ts'
+} from './core/api.ts'
 
 const load = async () => (await import('./core/identity/identity-manager.ts')).identitiesIn()
 

@@ -1,6 +1,6 @@
 // Opens the features of features.ts. Loaded with them.
 
-import type { Waypost } from './core/api/types.ts'
+import type { Waypost } from './core/api.ts'
 import * as features from './features.ts'
 
 /** Skips those in `opened`. A feature that fails does not stop the others, and the call rejects with its error. */

@@ -19,7 +19,7 @@ const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 /** A server imports these with `waypost/token`, and needs no client. */
 const TOKEN_RULES = /\/access\/access\.ts$/
 /** Small parts that some pages need early. In one of the large files below, they would make a page load that file. */
-const SMALL = /\/(hidden-page|memory-storage|tokens)\.ts$/
+const SMALL = /\/tokens\.ts$/
 /**
  * Code that most pages need soon after their first message, such as direct connections. It is one file. Many small files would need more
  * requests, and the first file would have to name them all.

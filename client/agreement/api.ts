@@ -1,9 +1,9 @@
 // The public types of `waypost/agreement`.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Closable, Limits, On, PeerId } from '../core/api/types.ts'
+import type { CallOptions, Closable, On, PeerId } from '../core/index.ts'
 
-export interface AgreementOptions<Value = unknown> extends Limits {
+export interface AgreementOptions<Value = unknown> extends CallOptions {
   /** The agreement to expect, from an invitation. Any other is refused, and none is founded. */
   readonly id?: string
   /** The first members. An agreement that was founded with others is refused. Without it, the founder is the only first member. */
@@ -20,9 +20,9 @@ export interface Agreement<Value = unknown> extends Closable {
   /** The peers that vote. */
   readonly members: readonly PeerId[]
   /** Resolves when the value is final. Rejects with `declined` if another proposal for the key wins. After `timeout` it can still become final. */
-  propose(key: string, value: Value, options?: Limits): Promise<Decision<Value>>
+  propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
   /** Proposes the whole new list of members, at most 500. The old members decide. */
-  updateMembers(members: readonly PeerId[], options?: Limits): Promise<Decision<readonly PeerId[]>>
+  updateMembers(members: readonly PeerId[], options?: CallOptions): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined
   readonly on: On<AgreementEvents<Value>>

@@ -4,9 +4,7 @@ import { decodeEdgeFrame, type Welcome } from '../../protocol/agreement/crypto/w
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import type { EdgeDirectory } from '../core/edge/edge-access.ts'
-import { SocketRunner } from '../core/edge/socket-runner.ts'
-import { roomErrorOf } from '../core/room/room-error.ts'
+import { type EdgeDirectory, roomErrorOf, SocketRunner } from '../core/index.ts'
 
 export interface EdgeListener {
   received(frame: Welcome | readonly Uint8Array[]): void
@@ -24,7 +22,7 @@ export function edgeConnection(
   const path = `v1/agreements/${encodeURIComponent(room)}${tag && `?tag=${tag}`}`
   const socket = new SocketRunner({
     pingMs: AGREEMENT_PING_MS,
-    sockets: (give) => edges.keepRoomSocket(path, room, give),
+    sockets: (dispatch) => edges.keepRoomSocket(path, room, dispatch),
     offer: (pass) => edges.joinOffer(pass),
     received: (bytes) => {
       // After reconnecting, we would only send the refused proposal again.

@@ -7,14 +7,17 @@ import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { configure } from '../connections/index.ts'
-import type { Room, Waypost } from '../core/api/types.ts'
-import { openSuite } from '../core/crypto-suite.ts'
-import { excludeFromRoom } from '../core/features/excluded-members.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { accessOf } from '../core/features/room-access.ts'
-import { oncePerMicrotask } from '../core/machine-runner.ts'
-import { checkOptions } from '../core/options.ts'
+import {
+  accessOf,
+  checkOptions,
+  excludeFromRoom,
+  type FeatureHost,
+  hostOf,
+  oncePerMicrotask,
+  openSuite,
+  type Room,
+  type Waypost,
+} from '../core/index.ts'
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import { OpenAgreement, type Place } from './open-agreement.ts'
@@ -146,7 +149,7 @@ function agreementsOf(host: FeatureHost): Map<string, OpenAgreement> {
   clients.set(host, open)
   host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
   host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
-  host.edges.onMoved(() => forEach(({ edge }) => edge.give({ kind: 'moved' })))
+  host.edges.onMoved(() => forEach(({ edge }) => edge.dispatch({ kind: 'moved' })))
   host.onClose(() => Promise.all([...open.values()].map((agreement) => agreement.close())))
   return open
 }

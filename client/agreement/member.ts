@@ -16,10 +16,15 @@ import {
   type Vertex,
 } from '../../protocol/agreement/types.ts'
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { type Storage, storageBelow } from '../core/identity/storage.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type Alarm,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  type Storage,
+  setAlarm,
+  storageBelow,
+} from '../core/index.ts'
 
 export type Report =
   | Extract<MemberEffect, { kind: 'ask' | 'decided' | 'closed' | 'accuse' }>
@@ -27,8 +32,8 @@ export type Report =
 
 export interface MemberOwner {
   /** The other tabs in the room. */
-  tabs(): readonly Tab[]
-  send(to: Tab | typeof EDGE, bytes: Uint8Array): void
+  tabs(): readonly Endpoint[]
+  send(to: Endpoint | typeof EDGE, bytes: Uint8Array): void
   report(report: Report): void
   /** A task failed, most likely the storage. The member has stopped. */
   failed(cause: unknown): void
@@ -62,13 +67,13 @@ export class Member {
       this.#unlock = unlock
       this.#inTurn(async () => {
         await this.#loadDecisions()
-        await this.#give({ kind: 'restore', record: await this.#loadRecord() })
+        await this.#dispatch({ kind: 'restore', record: await this.#loadRecord() })
       })
     }, owner.failed)
   }
 
-  give(input: MemberInput): void {
-    this.#inTurn(() => this.#give(input))
+  dispatch(input: MemberInput): void {
+    this.#inTurn(() => this.#dispatch(input))
   }
 
   receive(from: string, bytes: Uint8Array): void {
@@ -83,7 +88,7 @@ export class Member {
       const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
       if (typeof message === 'string')
         return message === 'other-number' ? undefined : this.#host.dropped(message)
-      await this.#give({ kind: 'message', from, message })
+      await this.#dispatch({ kind: 'message', from, message })
       if (message.kind === 'head' && from === EDGE) this.#owner.report(message)
     })
   }
@@ -105,14 +110,14 @@ export class Member {
       })
   }
 
-  async #give(input: MemberInput): Promise<void> {
+  async #dispatch(input: MemberInput): Promise<void> {
     for (const effect of this.machine.receive(input, nowMs())) await this.#perform(effect)
     const atMs = this.machine.wakeAtMs
     if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) return
     this.#alarm?.cancel()
     this.#alarm = setAlarm(atMs, () => {
       this.#alarm = undefined
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     })
   }
 
@@ -140,7 +145,7 @@ export class Member {
       to === peer || to === EVERYONE || (to === MEMBERS && ledger.epoch.has(peer))
     const bytes = encodeMessage(message)
     for (const tab of this.#owner.tabs()) if (isFor(tab.id)) this.#owner.send(tab, bytes)
-    if (isFor(self)) this.give({ kind: 'message', from: self, message })
+    if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
   }
 
   async #drawSigners(): Promise<void> {
@@ -157,7 +162,7 @@ export class Member {
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
-    if (this.#host.isKept && certificate.number > this.#loaded)
+    if (this.#host.isPersistent && certificate.number > this.#loaded)
       await this.#storage.commit(new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]))
   }
 
@@ -169,7 +174,7 @@ export class Member {
       // Another tab may have stored a later checkpoint. Its certificates do not follow these members.
       if (message.votes.length !== this.machine.ledger.epoch.signaturesFor('commit')) return
       this.#loaded = message.number
-      await this.#give({ kind: 'message', from: EDGE, message })
+      await this.#dispatch({ kind: 'message', from: EDGE, message })
     }
   }
 

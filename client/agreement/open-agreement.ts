@@ -11,12 +11,14 @@ import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { Listeners } from '../core/api/listeners.ts'
-import type { Limits } from '../core/api/types.ts'
-import type { SocketRunner } from '../core/edge/socket-runner.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { checkOptions } from '../core/options.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  Listeners,
+  type SocketRunner,
+} from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { decisionOf } from './decisions.ts'
 import { edgeConnection } from './edge-connection.ts'
@@ -28,7 +30,7 @@ export interface Place {
   readonly name: string
   /** Derived from the room's password. Empty without one. */
   readonly tag: string
-  tabs(): readonly Tab[]
+  tabs(): readonly Endpoint[]
   /** Throws if this user may only read. The edge never makes such a user a member of a network's agreement. */
   requireSend?(): void
   /** Acts on a new decision: a room hides banned peers, and a network takes its supernodes. */
@@ -72,19 +74,19 @@ export class OpenAgreement {
 
   /** Resolves when all decisions that the edge has are verified. */
   start(): Promise<Agreement> {
-    this.edge.give({ kind: 'start' })
+    this.edge.dispatch({ kind: 'start' })
     return this.#opening.promise
   }
 
   /** A message on a link begins with the id of its agreement. */
-  receive(from: Tab, bytes: Uint8Array): void {
+  receive(from: Endpoint, bytes: Uint8Array): void {
     const member = this.#parts?.member
     if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) return
     if (this.#voters.some(({ id }) => id === from.id)) member.receive(from.id, bytes.subarray(SIZES.hash))
   }
 
   /** Users without the right `send` only follow the decisions. */
-  get #voters(): readonly Tab[] {
+  get #voters(): readonly Endpoint[] {
     return this.#place.tabs().filter((tab) => !lacks(tab, DENIED.send))
   }
 
@@ -120,7 +122,7 @@ export class OpenAgreement {
 
   #setConnected(isConnected: boolean): void {
     this.#isConnected = isConnected
-    this.#parts?.member.give({ kind: 'edge', isConnected })
+    this.#parts?.member.dispatch({ kind: 'edge', isConnected })
     this.updateState()
   }
 
@@ -233,7 +235,7 @@ export class OpenAgreement {
   #api({ machine: { ledger } }: Member, proposals: Proposals): Agreement {
     const open = this
     const close = () => this.close()
-    const propose = (what: string, key: string, value: unknown, limits: Limits = {}) => {
+    const propose = (what: string, key: string, value: unknown, limits: CallOptions = {}) => {
       checkOptions(what, limits, ['timeoutMs', 'signal'])
       this.#place.requireSend?.()
       return proposals.propose(key, value, limits)

@@ -15,9 +15,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { checkPeerId, isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { Listeners } from '../core/api/listeners.ts'
-import type { Limits } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import { type CallOptions, type FeatureHost, Listeners } from '../core/index.ts'
 import type { AgreementOptions, Decision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import type { Member } from './member.ts'
@@ -54,7 +52,7 @@ export function checkProposal(key: string, value: unknown): void {
 export async function within<Result>(
   what: string,
   promise: Promise<Result>,
-  limits: Limits,
+  limits: CallOptions,
   hint: string | (() => string),
 ): Promise<Result> {
   const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = limits
@@ -117,7 +115,7 @@ export class Proposals {
     this.#approver.add('approve', approve ?? (({ key }) => !this.#namesSupernodes(key)))
   }
 
-  async propose(key: string, value: unknown, limits: Limits): Promise<Decision> {
+  async propose(key: string, value: unknown, limits: CallOptions): Promise<Decision> {
     const { suite, self } = this.#host
     const { ledger } = this.#member.machine
     if (this.#namesSupernodes(key) && !isPeerList(value))
@@ -136,7 +134,7 @@ export class Proposals {
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
       this.#waiting.set(id, decision)
-      if (!limits.signal?.aborted) this.#member.give({ kind: 'propose', vertex })
+      if (!limits.signal?.aborted) this.#member.dispatch({ kind: 'propose', vertex })
       const hint = 'Too few members are online, or approve it. It can still become final.'
       return await within(`deciding '${key}'`, decision.promise, limits, hint)
     } finally {
@@ -159,7 +157,7 @@ export class Proposals {
       } as never)
       if ((await answer) !== true) return
     }
-    this.#member.give({ kind: 'approved', vertex: vertex.id })
+    this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
   }
 
   decided(decision: Decision): void {

@@ -1,6 +1,6 @@
 // The types of `waypost/compute`.
 
-import type { Closable, Contact, Limits, On, Transfer } from '../core/api/types.ts'
+import type { CallOptions, Closable, Contact, On, Transfer } from '../core/index.ts'
 
 export interface ComputeOptions {
   /** Starts a Web Worker whose script calls `serve`. Without it, this page computes no tasks, but can hand some out. */
@@ -31,7 +31,7 @@ export interface Compute extends Closable {
     options?: MapOptions<Result>,
   ): Promise<Result[]>
   /** Stores up to four million values, and resolves to their CID. Three other peers then have them, or all if there are fewer. */
-  save(vector: Float32Array | readonly number[], options?: Limits): Promise<string>
+  save(vector: Float32Array | readonly number[], options?: CallOptions): Promise<string>
   /** Rejects with `not-found` while all peers that hold the checkpoint are away. */
   load(cid: string, options?: Transfer): Promise<Float32Array<ArrayBuffer>>
   readonly on: On<ComputeEvents>
@@ -44,7 +44,7 @@ export interface ComputePeer extends Contact {
   readonly workers: number
 }
 
-export interface AverageOptions extends Limits {
+export interface AverageOptions extends CallOptions {
   /** Tells vectors apart, such as two models. Calls with different names can run at the same time. */
   readonly name?: string
   /** 'int8', the default, sends a quarter of the bytes and resists malicious peers. 'top' sends a fiftieth. `false` gives the exact mean. */

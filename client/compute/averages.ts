@@ -6,11 +6,7 @@ import type { AveragingEffect, AveragingInput, Vector } from '../../protocol/com
 import { ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Listeners } from '../core/api/listeners.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { within } from '../core/features/within.ts'
-import { MachineRunner } from '../core/machine-runner.ts'
-import { checkOptions } from '../core/options.ts'
+import { checkOptions, type FeatureHost, type Listeners, MachineRunner, within } from '../core/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
 import { hashOf, vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -34,9 +30,9 @@ export class Averages {
       progressAtMs: () => peers.progressAtMs,
     })
     this.#runner = new MachineRunner(machine, (effect) => this.#perform(effect))
-    peers.onChange((peer, isPresent) => this.#runner.give({ kind: 'peer', peer, isPresent }))
+    peers.onChange((peer, isPresent) => this.#runner.dispatch({ kind: 'peer', peer, isPresent }))
     peers.onFrame((from, frame) => {
-      if ('tag' in frame) this.#runner.give({ kind: 'frame', from, frame })
+      if ('tag' in frame) this.#runner.dispatch({ kind: 'frame', from, frame })
     })
     peers.closed.addEventListener('abort', () => this.#runner.stop())
   }
@@ -65,9 +61,9 @@ export class Averages {
       signal.addEventListener('abort', () => {
         if (this.#calls.get(tag) !== call) return
         this.#calls.delete(tag)
-        this.#runner.give({ kind: 'abort', tag })
+        this.#runner.dispatch({ kind: 'abort', tag })
       })
-      this.#runner.give({ kind: 'average', tag, vector, compress })
+      this.#runner.dispatch({ kind: 'average', tag, vector, compress })
       return call.promise
     })
   }
@@ -77,7 +73,7 @@ export class Averages {
     if (effect.kind === 'drop') return this.#host.dropped(effect.reason)
     if (effect.kind === 'hash')
       return void hashOf(this.#host, encodeValues(effect.vector, false)).then((hash) =>
-        this.#runner.give({ ...effect, kind: 'hashed', hash }),
+        this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
       )
     const call = this.#calls.get(effect.tag)
     if (call === undefined) return

@@ -4,7 +4,7 @@ import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../protocol/compute/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import type { FeatureHost } from '../core/index.ts'
 
 /** Returns a copy, because the application may change its array during the call. */
 export function vectorOf(call: string, values: unknown, bytesMax: number): Vector {

@@ -13,10 +13,14 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
-import type { Limits, Transfer, Waypost } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { within } from '../core/features/within.ts'
-import { checkOptions } from '../core/options.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  type Transfer,
+  type Waypost,
+  within,
+} from '../core/index.ts'
 import { type Dht, openDht } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -55,7 +59,7 @@ export class Checkpoints {
       .catch(host.reportFailure('serving stored checkpoints'))
   }
 
-  async save(values: unknown, options: Limits = {}): Promise<string> {
+  async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
     const data = encodeValues(vectorOf('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
@@ -94,14 +98,14 @@ export class Checkpoints {
   /** Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer has `KEEP_MS` to make its copy. */
   #within<Result>(
     what: string,
-    { timeoutMs, signal }: Limits,
-    work: (limits: Limits & { readonly signal: AbortSignal }) => Promise<Result>,
+    { timeoutMs, signal }: CallOptions,
+    work: (limits: CallOptions & { readonly signal: AbortSignal }) => Promise<Result>,
   ): Promise<Result> {
     const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
     return within(what, limits, (signal) => work({ signal, ...(timeoutMs !== undefined && { timeoutMs }) }))
   }
 
-  async #fetch(cid: string, limits: Limits, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
+  async #fetch(cid: string, limits: CallOptions, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
     const refuse = () => new RangeError(`load: ${cid} is no checkpoint; use a CID that save() returned`)
     try {
       const bytes = await this.#dht.get(cid, {
@@ -140,7 +144,7 @@ export class Checkpoints {
     const answer = (isKept: boolean) => this.#peers.send(peer, { kind: 'kept', cid, isKept })
     const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
     if (owner === undefined || downloads.count >= 8) return answer(false)
-    const keep = async (limits: Limits) => this.#store(await this.#fetch(cid, limits), owner, limits)
+    const keep = async (limits: CallOptions) => this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
     downloads.count++
     downloads.last = downloads.last
@@ -156,7 +160,7 @@ export class Checkpoints {
   }
 
   /** Makes room first. It deletes the oldest checkpoint of the owner that has most bytes here. */
-  async #store(bytes: Uint8Array, owner: string, limits: Limits): Promise<string> {
+  async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     const { storage } = this.#host
     if (bytes.length <= DHT_VALUE_BYTES_MAX) throw new RangeError('the edge stores small checkpoints')
     const unlock = await storage.lock('checkpoints')

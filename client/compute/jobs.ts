@@ -6,11 +6,14 @@ import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
-import type { Listeners } from '../core/api/listeners.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { within } from '../core/features/within.ts'
-import { MachineRunner, nowMs } from '../core/machine-runner.ts'
-import { checkOptions } from '../core/options.ts'
+import {
+  checkOptions,
+  type FeatureHost,
+  type Listeners,
+  MachineRunner,
+  nowMs,
+  within,
+} from '../core/index.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
 import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -36,13 +39,13 @@ export class Jobs {
     this.#peers = peers
     this.#listeners = listeners
     peers.onChange(() => {
-      for (const runner of this.#running.values()) runner.give(this.#workers())
+      for (const runner of this.#running.values()) runner.dispatch(this.#workers())
     })
     peers.onFrame((from, frame) => {
       if (frame.kind === 'result')
-        this.#running.get(frame.job)?.give({ kind: 'frame', from, frame: checked(frame) })
+        this.#running.get(frame.job)?.dispatch({ kind: 'frame', from, frame: checked(frame) })
       if (frame.kind === 'heartbeat')
-        for (const runner of this.#running.values()) runner.give({ kind: 'frame', from, frame })
+        for (const runner of this.#running.values()) runner.dispatch({ kind: 'frame', from, frame })
     })
   }
 
@@ -61,7 +64,7 @@ export class Jobs {
       )
     checkCount('map: copies', copies, PEERS_MAX)
     if (job !== undefined && typeof job !== 'string') throw new TypeError('map: job must be a string')
-    if (job !== undefined && !this.#host.isKept)
+    if (job !== undefined && !this.#host.isPersistent)
       throw new TypeError("map: `job` keeps results with an identity; use connect(edge, { identity: 'me' })")
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
@@ -144,7 +147,7 @@ export class Jobs {
     })
     signal.addEventListener('abort', () => reject(signal.reason))
     this.#running.set(job, runner)
-    runner.give(this.#workers())
+    runner.dispatch(this.#workers())
     try {
       await promise
       return inputs.map((_, index) => results.get(index) as Result)

@@ -15,12 +15,15 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
-import { contactOf } from '../core/api/room-peer.ts'
-import type { Room } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { RoomAccess } from '../core/features/room-access.ts'
-import { nowMs } from '../core/machine-runner.ts'
-import type { Tab, WaypostStream } from '../core/types.ts'
+import {
+  contactOf,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  type Room,
+  type RoomAccess,
+  type WaypostStream,
+} from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
 import { readFrames, writeFrame } from './frame-stream.ts'
 
@@ -42,7 +45,7 @@ const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
 const FLUSH_MS = 5_000
 
 interface Peer {
-  readonly tab: Tab
+  readonly tab: Endpoint
   readonly info: ComputePeer
   /** Of both directions. */
   readonly streams: Set<WaypostStream>
@@ -186,7 +189,7 @@ export class Peers {
     if (rooms.get(this.room) === this) rooms.delete(this.room)
   }
 
-  get #members(): readonly Tab[] {
+  get #members(): readonly Endpoint[] {
     return this.#access.tabs.filter((tab) => !lacks(tab, DENIED.send))
   }
 
@@ -206,7 +209,7 @@ export class Peers {
     return { kind: 'hello', room: this.room, says, workers: this.workers }
   }
 
-  #say(tab: Tab, says: Frame<'hello'>['says']): void {
+  #say(tab: Endpoint, says: Frame<'hello'>['says']): void {
     this.#host.send(tab, encodeFrame(this.#hello(says))).catch(() => this.#greeted.delete(tab.connectionId))
   }
 
@@ -217,7 +220,7 @@ export class Peers {
     }
   }
 
-  #receiveHello({ id, connectionId }: Tab, { says, workers }: Frame<'hello'>): void {
+  #receiveHello({ id, connectionId }: Endpoint, { says, workers }: Frame<'hello'>): void {
     const tab = this.#members.find((member) => member.connectionId === connectionId && member.id === id)
     const known = this.#peers.get(connectionId)
     if (this.closed.aborted) return
@@ -231,7 +234,7 @@ export class Peers {
     this.#changed(connectionId, true)
   }
 
-  async #receiveStream(from: Tab, stream: WaypostStream, frames: AsyncIterable<Frame>): Promise<void> {
+  async #receiveStream(from: Endpoint, stream: WaypostStream, frames: AsyncIterable<Frame>): Promise<void> {
     const peer = this.#peers.get(from.connectionId)
     if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length) return stream.reset()
     peer.streams.add(stream)

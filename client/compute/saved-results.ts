@@ -3,8 +3,7 @@
 import { JOB_KEPT_MS } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { Storage } from '../core/identity/storage.ts'
+import type { FeatureHost, Storage } from '../core/index.ts'
 import { hashOf } from './calls.ts'
 
 export class SavedResults {

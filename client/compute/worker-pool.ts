@@ -9,7 +9,7 @@ import {
   WORKER_START_MS,
 } from '../../protocol/compute/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import type { Peers } from './peers.ts'
 
 type Task = Frame<'task'> & { readonly from: string }

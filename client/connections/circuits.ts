@@ -4,8 +4,7 @@
 import { type CircuitFrame, keyOf, tabOf } from '../../protocol/connections/frames.ts'
 import { CIRCUITS_PER_NEIGHBOUR_MAX } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { FeatureHost, LinkControl } from '../core/features/feature-host.ts'
-import type { Tab } from '../core/types.ts'
+import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
 import { carriesForOthers } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
@@ -22,7 +21,7 @@ export class Circuits {
   /** By the peer at the other end. */
   readonly #open = new Map<string, OpenCircuit>()
   /** The carrier that introduced each link. It outlasts the circuit. */
-  readonly #introducers = new WeakMap<Tab, string>()
+  readonly #introducers = new WeakMap<Endpoint, string>()
 
   constructor(
     host: FeatureHost,
@@ -45,7 +44,7 @@ export class Circuits {
     return this.#open.get(peer)?.carrier
   }
 
-  introducerOf(tab: Tab): string | undefined {
+  introducerOf(tab: Endpoint): string | undefined {
     return this.#introducers.get(this.#host.links.of(tab)?.tab ?? tab)
   }
 
@@ -73,7 +72,7 @@ export class Circuits {
   }
 
   /** Carries a frame between two peers, if this client holds direct links to both. */
-  forward(from: Tab, { as, peer, bytes }: CircuitFrame): void {
+  forward(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
     const sender = keyOf(from)
     if (!this.#holdsDirect(sender)) return this.#host.dropped('unknown-peer')
     if (!this.#holdsDirect(peer) || !carriesForOthers(this.#settings) || this.#settings.relay === 'off')
@@ -90,7 +89,7 @@ export class Circuits {
     })
   }
 
-  receive(from: Tab, { as, peer, bytes }: CircuitFrame): void {
+  receive(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
     const carrier = keyOf(from)
     const circuit = this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, carrier))
     if (circuit?.carrier !== carrier) return this.#host.dropped('stale')

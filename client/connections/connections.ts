@@ -3,9 +3,8 @@
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { To } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { PeerId, Tab } from '../core/types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { Endpoint, FeatureHost, To } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { holdLink } from './held-link.ts'
 import { Pool } from './pool.ts'
@@ -15,7 +14,7 @@ import type { HeldLink, OverlayStatus } from './types.ts'
 
 export interface JoinedOverlay {
   readonly status: OverlayStatus
-  receive(from: Tab, frame: OverlayFrame): void
+  receive(from: Endpoint, frame: OverlayFrame): void
   /** The settings have changed. */
   configured(): void
 }
@@ -56,14 +55,14 @@ export class Connections {
     const id = typeof peer === 'string' ? peer : peer?.id
     if (typeof id !== 'string') throw new TypeError('hold: the second argument must be a peer or its id')
     const link = this.host.links.of(
-      typeof peer !== 'string' && 'connectionId' in peer ? (peer as Tab) : (id as PeerId),
+      typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
     )
     if (link === undefined)
       throw new WaypostError('peer-unreachable', `the peer ${id} is in no room with this client`)
     return holdLink(link.tab, this.host, this.pool, this.traffic)
   }
 
-  receive(from: Tab, bytes: Uint8Array): void {
+  receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.host.signal.aborted) return
     const frame = tryDecodeFrame(bytes)
     if (frame === undefined) return this.host.dropped('malformed')
@@ -83,7 +82,7 @@ export class Connections {
     }
   }
 
-  #toOverlay(from: Tab, frame: OverlayFrame): void {
+  #toOverlay(from: Endpoint, frame: OverlayFrame): void {
     const overlay = this.overlays.get(frame.overlay)
     if (overlay !== undefined) return overlay.receive(from, frame)
     if (frame.kind === 'topology' && frame.message.kind === 'graft')

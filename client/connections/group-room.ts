@@ -5,10 +5,13 @@ import { keyOf } from '../../protocol/connections/frames.ts'
 import type { Member } from '../../protocol/connections/topology/types.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs, oncePerMicrotask } from '../core/machine-runner.ts'
-import type { SelectiveRoom } from '../core/room/selective-room.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  oncePerMicrotask,
+  type SelectiveRoom,
+} from '../core/index.ts'
 
 export type Traits = Pick<Member, 'isCarrier' | 'isReachable' | 'isServer'>
 
@@ -78,7 +81,7 @@ export class GroupRoom {
     this.#changed()
   }
 
-  connect(tab: Tab): void {
+  connect(tab: Endpoint): void {
     this.#room.connect(tab)
   }
 

@@ -4,26 +4,24 @@ import { keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { carriesForOthers, isServer } from './device.ts'
 import { GroupRoom, type Traits } from './group-room.ts'
 
 export class Groups {
   readonly #host: FeatureHost
   readonly #settings: ConnectionSettings
-  readonly #give: (input: TopologyInput) => void
+  readonly #dispatch: (input: TopologyInput) => void
   #home: GroupRoom | undefined
   #visit: GroupRoom | undefined
   #visitName: string | undefined
   #isAway = false
   #rejoin: Alarm | undefined
 
-  constructor(host: FeatureHost, settings: ConnectionSettings, give: (input: TopologyInput) => void) {
+  constructor(host: FeatureHost, settings: ConnectionSettings, dispatch: (input: TopologyInput) => void) {
     this.#host = host
     this.#settings = settings
-    this.#give = give
+    this.#dispatch = dispatch
   }
 
   get traits(): Traits {
@@ -53,10 +51,10 @@ export class Groups {
     this.#visit?.leave()
     this.#visit = undefined
     if (!isWanted) return
-    if (this.#visitName === undefined) return this.#give({ kind: 'group', group: 'visit', members: [] })
+    if (this.#visitName === undefined) return this.#dispatch({ kind: 'group', group: 'visit', members: [] })
     const changed = () => {
       if (this.#visit === room && room.state !== 'joining')
-        this.#give({ kind: 'group', group: 'visit', members: room.residents })
+        this.#dispatch({ kind: 'group', group: 'visit', members: room.residents })
     }
     const room = new GroupRoom(this.#host, {
       name: this.#visitName,
@@ -67,7 +65,7 @@ export class Groups {
     this.#visit = room
   }
 
-  connect(tab: Tab): void {
+  connect(tab: Endpoint): void {
     const isVisited = this.#home?.member(keyOf(tab)) === undefined
     ;(isVisited ? this.#visit : this.#home)?.connect(tab)
   }
@@ -97,14 +95,14 @@ export class Groups {
     if (room.state === 'joining') return
     if (room.state === 'joined') {
       const member = room.member(keyOf(this.#host.self))
-      if (member !== undefined) this.#give({ kind: 'self', member })
-      this.#give({ kind: 'group', group: 'home', members: room.residents })
+      if (member !== undefined) this.#dispatch({ kind: 'self', member })
+      this.#dispatch({ kind: 'group', group: 'home', members: room.residents })
     } else if (room.state === 'closed') {
       this.#rejoin?.cancel()
       this.#rejoin = setAlarm(nowMs() + this.#settings.retryMs, () => this.#joinHome(room.name))
     }
     if (this.#isAway === (room.state !== 'joined')) return
     this.#isAway = !this.#isAway
-    this.#give({ kind: 'edge', isAway: this.#isAway })
+    this.#dispatch({ kind: 'edge', isAway: this.#isAway })
   }
 }

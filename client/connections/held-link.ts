@@ -1,14 +1,12 @@
 // One link that an application or a feature holds until it releases it.
 
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs, setAlarm } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import type { Pool } from './pool.ts'
 import type { Traffic } from './traffic.ts'
 import type { HeldLink } from './types.ts'
 
 export function holdLink(
-  { id, connectionId }: Tab,
+  { id, connectionId }: Endpoint,
   host: FeatureHost,
   pool: Pool,
   traffic: Traffic,

@@ -3,10 +3,7 @@
 
 import { CHAT_MS, LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { To, Waypost } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { nowMs } from '../core/machine-runner.ts'
+import { type FeatureHost, hostOf, nowMs, type To, type Waypost } from '../core/index.ts'
 import type { Connections } from './connections.ts'
 import type {
   ConnectionsStatus,
@@ -28,7 +25,7 @@ export type {
   OverlaySendOptions,
 } from './types.ts'
 
-declare module '../core/types.ts' {
+declare module '../core/index.ts' {
   interface FeatureStatus {
     /** Undefined while nothing has needed the connection manager. */
     readonly connections?: ConnectionsStatus

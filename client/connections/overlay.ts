@@ -14,14 +14,13 @@ import type {
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
-import { MachineRunner, nowMs } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
 interface Neighbour {
-  readonly tab: Tab
+  readonly tab: Endpoint
   readonly datagrams: Datagrams
   /** The token bucket of its messages. */
   paidUntilMs: number
@@ -51,7 +50,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
       if (input.kind === 'edge' && !input.isAway) circuits.closeAll()
-      this.#runner.give(input)
+      this.#runner.dispatch(input)
     })
     this.#machine = new Topology({
       self: { peer: keyOf(host.self), place: 0, network: 0, joinedAtMs: nowMs(), ...this.#groups.traits },
@@ -78,7 +77,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   setSize(size: number): void {
-    this.#runner.give({ kind: 'size', size })
+    this.#runner.dispatch({ kind: 'size', size })
   }
 
   get shape(): Shape {
@@ -89,7 +88,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return this.#groups.traits.isCarrier
   }
 
-  get neighbours(): readonly Tab[] {
+  get neighbours(): readonly Endpoint[] {
     return [...this.#neighbours.values()].map(({ tab }) => tab)
   }
 
@@ -105,7 +104,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return { name: this.#name, shape, role, isCarrier: this.isCarrier, neighbours: this.#neighbours.size }
   }
 
-  send(to: Tab, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
+  send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
     const { traffic } = this.#connections
     const overlay = this.#number
     const neighbour = this.#neighbours.get(keyOf(to))
@@ -116,8 +115,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return traffic.send(to, { kind: 'datagram', overlay, ...datagram }, options)
   }
 
-  report(peer: Tab, conduct: Conduct): void {
-    this.#runner.give({ kind: 'conduct', peer: keyOf(peer), conduct })
+  report(peer: Endpoint, conduct: Conduct): void {
+    this.#runner.dispatch({ kind: 'conduct', peer: keyOf(peer), conduct })
   }
 
   leave(): void {
@@ -136,14 +135,14 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#groups.describe()
   }
 
-  receive(from: Tab, frame: OverlayFrame): void {
+  receive(from: Endpoint, frame: OverlayFrame): void {
     const { host, circuits } = this.#connections
     const peer = keyOf(from)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && !this.#admits(neighbour)) return host.dropped('rate-limited')
     if (frame.kind === 'topology') {
       const sender = { member: this.#groups.member(peer), through: circuits.introducerOf(from) }
-      return this.#runner.give({ kind: 'message', peer, message: frame.message, ...sender })
+      return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
     }
     if (neighbour === undefined) return host.dropped('unknown-peer')
     this.#suspect(neighbour, false)
@@ -165,13 +164,13 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     else this.#listener.recovered?.(neighbour.tab)
   }
 
-  #linkChanged(tab: Tab, state: LinkState): void {
+  #linkChanged(tab: Endpoint, state: LinkState): void {
     const peer = keyOf(tab)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') this.#suspect(neighbour, state === 'suspected')
     if (state === 'suspected') return
     this.#groups.describe() // The first connections show the kind of NAT.
-    this.#runner.give({
+    this.#runner.dispatch({
       kind: 'link',
       peer,
       state,

@@ -4,9 +4,7 @@ import { keyOf, tabOf } from '../../protocol/connections/frames.ts'
 import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
 import type { LinkReport, ManagerEffect, ManagerInput } from '../../protocol/connections/manager/types.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { MachineRunner, nowMs, oncePerMicrotask } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
 import type { Circuits } from './circuits.ts'
 import { isServer } from './device.ts'
 import type { Traffic } from './traffic.ts'
@@ -43,7 +41,7 @@ export class Pool {
       },
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    host.links.onChange(oncePerMicrotask(() => this.#runner.give({ kind: 'wake' })))
+    host.links.onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
     if (host.signal.aborted) this.#runner.stop()
     this.configured()
@@ -53,7 +51,7 @@ export class Pool {
   configured(): void {
     if (this.#host.links.canConnect)
       void this.#host.links.limit(this.#machine.linksMax + this.#settings.connectingMax)
-    this.#runner.give({ kind: 'wake' })
+    this.#runner.dispatch({ kind: 'wake' })
   }
 
   holder(listener: HolderListener): Holder {
@@ -62,7 +60,7 @@ export class Pool {
     const machine = this.#machine
     const release = (peer: string, avoid = false) => {
       peers.delete(peer)
-      this.#runner.give({ kind: 'release', holder, peer, avoid })
+      this.#runner.dispatch({ kind: 'release', holder, peer, avoid })
     }
     this.#holdings.set(holder, { listener, peers })
     return {
@@ -70,7 +68,7 @@ export class Pool {
         const peer = keyOf(tab)
         if (peers.has(peer) || !this.#holdings.has(holder)) return
         peers.set(peer, connect)
-        this.#runner.give({ kind: 'hold', holder, peer })
+        this.#runner.dispatch({ kind: 'hold', holder, peer })
       },
       release: (tab, options) => release(keyOf(tab), options?.avoid),
       get hasPlace() {
@@ -88,8 +86,8 @@ export class Pool {
     return this.#machine.isHeld(peer)
   }
 
-  heldByPeer(tab: Tab, isHeld: boolean): void {
-    this.#runner.give({ kind: 'heldByPeer', peer: keyOf(tab), isHeld })
+  heldByPeer(tab: Endpoint, isHeld: boolean): void {
+    this.#runner.dispatch({ kind: 'heldByPeer', peer: keyOf(tab), isHeld })
   }
 
   /** A circuit has no pings. Its carrier watches both of its links, and says when one is gone. */

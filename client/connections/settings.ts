@@ -3,7 +3,7 @@
 import { CHOICES, type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/shares.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { checkChoice, checkOptions } from '../core/options.ts'
+import { checkChoice, checkOptions } from '../core/index.ts'
 
 type Name = keyof ConnectionSettings
 

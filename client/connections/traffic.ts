@@ -12,9 +12,7 @@ import { encodeFrame, type Frame, keyOf, tabOf } from '../../protocol/connection
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/shares.ts'
-import type { FeatureHost, StreamShaper } from '../core/features/feature-host.ts'
-import { MachineRunner, nowMs } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, nowMs, type StreamShaper } from '../core/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 export class Traffic implements StreamShaper {
@@ -36,7 +34,7 @@ export class Traffic implements StreamShaper {
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     host.links.onChange((tab) =>
-      this.#runner.give({
+      this.#runner.dispatch({
         kind: 'linkChanged',
         peer: keyOf(tab),
         hasEnded: host.links.of(tab) === undefined,
@@ -51,7 +49,7 @@ export class Traffic implements StreamShaper {
   }
 
   /** Resolves to false if the frame is refused or lost. */
-  send(to: Tab, frame: Frame, options: OverlaySendOptions): Promise<boolean> {
+  send(to: Endpoint, frame: Frame, options: OverlaySendOptions): Promise<boolean> {
     const { priority = 'normal', share = 'live', forOthers = false, reliable = true } = options
     const bytes = encodeFrame(frame)
     if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) return Promise.resolve(false)
@@ -60,7 +58,7 @@ export class Traffic implements StreamShaper {
       const ticket = this.#ticket((granted) =>
         resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
       )
-      this.#runner.give({
+      this.#runner.dispatch({
         kind: 'message',
         ticket,
         peer: keyOf(to),
@@ -73,16 +71,16 @@ export class Traffic implements StreamShaper {
   }
 
   /** Sends a frame of a few bytes that manages links, before all others and without a limit. */
-  sendNow(to: Tab, frame: Frame): Promise<boolean> {
+  sendNow(to: Endpoint, frame: Frame): Promise<boolean> {
     return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
   }
 
-  turn(to: Tab, share: Share, bytes: number): Promise<number> | undefined {
+  turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') this.#liveStreamAtMs = nowMs()
     const peer = keyOf(to)
     if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) return undefined
     return new Promise((resolve) => {
-      this.#runner.give({
+      this.#runner.dispatch({
         kind: 'stream',
         ticket: this.#ticket(resolve),
         peer,
@@ -93,19 +91,19 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  moved(tab: Tab, isOurs: boolean, bytes: number): void {
-    this.#runner.give({ kind: 'moved', peer: keyOf(tab), isOurs, bytes })
+  moved(tab: Endpoint, isOurs: boolean, bytes: number): void {
+    this.#runner.dispatch({ kind: 'moved', peer: keyOf(tab), isOurs, bytes })
   }
 
-  limited(by: Tab, { isLive, kbps }: Limit): void {
-    this.#runner.give({ kind: 'limit', peer: keyOf(by), isLive, kbps })
+  limited(by: Endpoint, { isLive, kbps }: Limit): void {
+    this.#runner.dispatch({ kind: 'limit', peer: keyOf(by), isLive, kbps })
   }
 
-  policy(tab: Tab): LinePolicy {
+  policy(tab: Endpoint): LinePolicy {
     return this.#machine.policy(keyOf(tab), nowMs())
   }
 
-  measuredKbps(tab: Tab): number | undefined {
+  measuredKbps(tab: Endpoint): number | undefined {
     return this.#machine.measuredKbps(keyOf(tab))
   }
 
@@ -114,7 +112,7 @@ export class Traffic implements StreamShaper {
     return this.#lastTicket
   }
 
-  #transmit(to: Tab, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
+  #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
     return this.#host.send(to, bytes, options).then(
       () => true,
       () => false,
@@ -130,7 +128,9 @@ export class Traffic implements StreamShaper {
       }
       case 'probe': {
         const { peer } = effect
-        return void this.sendNow(tabOf(peer), effect).then(() => this.#runner.give({ kind: 'probed', peer }))
+        return void this.sendNow(tabOf(peer), effect).then(() =>
+          this.#runner.dispatch({ kind: 'probed', peer }),
+        )
       }
       case 'limit':
         return void this.sendNow(tabOf(effect.peer), effect)

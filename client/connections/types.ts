@@ -4,10 +4,10 @@ import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/shares.ts'
-import type { Tab } from '../core/types.ts'
+import type { Endpoint } from '../core/index.ts'
 
 export interface HeldLink extends Disposable {
-  readonly peer: Tab
+  readonly peer: Endpoint
   /** `connecting` also while the link waits for its next attempt. */
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
@@ -19,33 +19,33 @@ export interface HeldLink extends Disposable {
 
 export interface HolderListener {
   /** `failed` ends the hold. */
-  changed(peer: Tab, state: LinkState): void
+  changed(peer: Endpoint, state: LinkState): void
   /** The pool is full. Returns which of these links to give up, or undefined if all are needed. */
-  leastUseful(peers: readonly Tab[]): Tab | undefined
+  leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
 }
 
 /** The links that one feature holds in the pool. */
 export interface Holder {
   /** Makes the link when the pool has a place, with `connect` if the peer is in a selective room. */
-  hold(peer: Tab, connect?: () => void): void
+  hold(peer: Endpoint, connect?: () => void): void
   /** `avoid`: the link was of no use, so it closes at once and is not made again for a while. */
-  release(peer: Tab, options?: { readonly avoid?: boolean }): void
+  release(peer: Endpoint, options?: { readonly avoid?: boolean }): void
   /** False if a new link would have to wait for a place. */
   readonly hasPlace: boolean
   /** Returns true if a link to the peer failed lately, or was of no use. */
-  isBackingOff(peer: Tab): boolean
+  isBackingOff(peer: Endpoint): boolean
   /** Releases all links. */
   close(): void
 }
 
 export interface OverlayListener {
-  neighbour(peer: Tab, isNeighbour: boolean): void
+  neighbour(peer: Endpoint, isNeighbour: boolean): void
   /** Only neighbours' messages arrive. */
-  message(from: Tab, bytes: Uint8Array): void
+  message(from: Endpoint, bytes: Uint8Array): void
   /** The neighbour is silent. It may still come back. */
-  suspected?(peer: Tab): void
+  suspected?(peer: Endpoint): void
   /** A suspected neighbour answered again. */
-  recovered?(peer: Tab): void
+  recovered?(peer: Endpoint): void
 }
 
 export interface OverlaySendOptions {
@@ -65,11 +65,11 @@ export interface Overlay {
   readonly shape: Shape
   /** False for a light peer, which should carry nothing for others. */
   readonly isCarrier: boolean
-  readonly neighbours: readonly Tab[]
+  readonly neighbours: readonly Endpoint[]
   /** Resolves to true when the neighbour has the message, or an unreliable one has left. Never rejects. */
-  send(to: Tab, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
+  send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
   /** Says whether a neighbour sent a message that it owed, or passed on a forged one. */
-  report(peer: Tab, conduct: Conduct): void
+  report(peer: Endpoint, conduct: Conduct): void
   /** The size from which compression pays on this client's lines. */
   readonly compressFromBytes: number
   leave(): void

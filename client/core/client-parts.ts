@@ -3,11 +3,10 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
-import { openSuite } from './crypto-suite.ts'
+import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
 import type { Tokens } from './edge/tokens.ts'
-import { newIdentity, type OpenIdentity } from './identity/identity.ts'
-import type { IdentityChoice } from './types.ts'
+import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
 
 export interface ClientOptions {
   readonly network: string
@@ -25,7 +24,7 @@ export interface ClientParts extends OpenIdentity, ClientOptions {
   readonly suite: Suite
   readonly edges: Edges
   /** True if the identity is kept on this device. Others last as long as the client. */
-  readonly isKept: boolean
+  readonly isPersistent: boolean
 }
 
 export async function openParts(
@@ -33,11 +32,11 @@ export async function openParts(
   choice: IdentityChoice | undefined,
   options: ClientOptions,
 ): Promise<ClientParts> {
-  const isKept = choice !== undefined
+  const isPersistent = choice !== undefined
   const suite = await openSuite()
-  const opened = isKept
-    ? await (await import('./identity/identity-manager.ts')).openKept(choice)
+  const opened = isPersistent
+    ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice)
     : await newIdentity(suite)
-  const client = { ...options, ...opened, suite, isKept }
+  const client = { ...options, ...opened, suite, isPersistent }
   return { ...client, edges: new Edges(urls, client) }
 }

@@ -2,13 +2,13 @@
 
 import type { DropCounts } from '../../protocol/core/base/drops.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
-import type { Status } from './api/types.ts'
+import type { Status } from './api.ts'
+import type { ClientReport } from './base/types.ts'
+import type { Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
-import type { ClientFeatures } from './features/feature-host.ts'
+import type { ClientFeatures } from './host/feature-host.ts'
 import type { Links } from './link/links.ts'
 import type { ActiveRoom } from './room/active-room.ts'
-import type { Streams } from './streams/streams.ts'
-import type { ClientReport } from './types.ts'
 
 export interface StatusSource {
   readonly parts: ClientParts

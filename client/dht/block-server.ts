@@ -1,6 +1,7 @@
 // Serves blocks that are stored here to peers. A peer needs nothing but the hash of a block. For a slow peer, one block at a time is in
 // memory.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type BlockName,
   encodeBlockHead,
@@ -9,7 +10,7 @@ import {
 } from '../../protocol/dht/block-exchange/frames.ts'
 import { SERVED_MAX, SERVED_OF_PEER_MAX } from '../../protocol/dht/content-limits.ts'
 import type { DhtDrop } from '../../protocol/dht/types.ts'
-import type { PeerId, WaypostStream } from '../core/types.ts'
+import type { WaypostStream } from '../core/index.ts'
 
 interface Client {
   readonly peer: PeerId

@@ -15,7 +15,7 @@ import {
   KEPT_CONTENTS_MAX,
 } from '../../protocol/dht/content-limits.ts'
 import type { HashCode } from '../../protocol/dht/types.ts'
-import type { Storage } from '../core/identity/storage.ts'
+import type { Storage } from '../core/index.ts'
 import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 

@@ -25,7 +25,7 @@ import type {
   StoredRecord,
   Verified,
 } from '../../protocol/dht/types.ts'
-import type { EdgeClock } from '../core/edge/edge-clock.ts'
+import type { EdgeClock } from '../core/index.ts'
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
 

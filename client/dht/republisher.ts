@@ -1,7 +1,6 @@
 // Publishes entries again before they expire, while the client is open. All times are dates by the edge's clock.
 
-import type { EdgeClock } from '../core/edge/edge-clock.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type Alarm, type EdgeClock, nowMs, setAlarm } from '../core/index.ts'
 
 /** Time until a failed attempt is repeated. A quarter of the entry's lifetime is left then. */
 const RETRY_MS = 60_000

@@ -10,7 +10,7 @@ import { SEEN_OF_PAGE_MAX, SEEN_RECORDS_MAX } from '../../protocol/dht/content-l
 import { KEY_BYTES, readU64, writeU64 } from '../../protocol/dht/records/layout.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
-import type { Storage } from '../core/identity/storage.ts'
+import type { Storage } from '../core/index.ts'
 
 const VERSION = 1
 const ENTRY_BYTES = KEY_BYTES + 8

@@ -3,10 +3,10 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Closable, Limits, On } from '../core/api/types.ts'
+import type { CallOptions, Closable, On } from '../core/index.ts'
 
 /** `timeoutMs` (default: 30 seconds) and `signal` limit the opening. Only joining by an invitation waits for the edge. */
-export interface DocumentOptions extends Limits {
+export interface DocumentOptions extends CallOptions {
   /** Everyone who knows name and password can read and write. Without it, the document is yours, and you invite others. */
   readonly password?: string
   /** Your own Y.Doc. Its content is merged into the document. */
@@ -62,9 +62,9 @@ export interface Member {
 export interface DocumentMembers {
   list(): Member[]
   /** For admins. Resolves to a link that lets one identity join within seven days. Send it privately. */
-  invite(role: Role, options?: Limits): Promise<string>
+  invite(role: Role, options?: CallOptions): Promise<string>
   /** Admins can remove a member, or cancel an unused link. Each member can leave by its own id. Rejects with `not-found` for other ids and links. */
-  remove(peerOrLink: string, options?: Limits): Promise<void>
+  remove(peerOrLink: string, options?: CallOptions): Promise<void>
 }
 
 /** A document that this identity has opened, on any of its devices. */

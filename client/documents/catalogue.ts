@@ -68,7 +68,7 @@ async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,
 ): Promise<Map<string, CatalogueItem>> {
-  const { storage, isKept } = documents.host
+  const { storage, isPersistent } = documents.host
   const access = await ownAccess(documents.host, 'catalogue')
   const notes = await storage.list(FOLDERS.opened)
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
@@ -84,7 +84,7 @@ async function readCatalogue(
   await replica.device.commit()
   const changes = new Map<string, Uint8Array | undefined>()
   if (replica.device.isStored) for (const [key] of notes) changes.set(key, undefined)
-  await (isKept ? runSync(documents, access, replica, timeoutMs) : replica.close())
+  await (isPersistent ? runSync(documents, access, replica, timeoutMs) : replica.close())
   const stored = new Map(await storage.list(FOLDERS.seed))
   for (const [name, { seed }] of items)
     if (seed && !stored.has(FOLDERS.seed + name)) changes.set(FOLDERS.seed + name, seed)

@@ -2,10 +2,9 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { Limits } from '../core/api/types.ts'
-import { nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type CallOptions, nowMs, setAlarm } from '../core/index.ts'
 
-export interface Deadline extends Limits {
+export interface Deadline extends CallOptions {
   /** Aborts when the client closes. */
   readonly closed: AbortSignal
   /** Returns what the call is waiting for, if that is known. The error of a timeout names it. */

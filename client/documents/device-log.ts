@@ -9,8 +9,7 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { LOG_START, type LogEntry, type LogPosition, NO_BYTES } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import type { Entry, Storage } from '../core/identity/storage.ts'
-import { oncePerMicrotask } from '../core/machine-runner.ts'
+import { type Entry, oncePerMicrotask, type Storage } from '../core/index.ts'
 import { attempt, Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {

@@ -5,7 +5,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import type { FeatureHost } from '../core/index.ts'
 import type { DocumentLink } from './document-link.ts'
 import type { DocumentAccess } from './membership.ts'
 

@@ -2,8 +2,7 @@
 // So versions that remain together were concurrent, and only those are compared, by a hybrid logical clock.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { Listeners } from '../core/api/listeners.ts'
-import { checkChoice, checkOptions } from '../core/options.ts'
+import { checkChoice, checkOptions, Listeners } from '../core/index.ts'
 import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'
 
 /** A version is stored in the slot `<Yjs client id>/<key>`. */

@@ -6,11 +6,14 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
-import type { Limits, Waypost } from '../core/api/types.ts'
-import { loadFailed } from '../core/edge/load-failure.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { checkOptions } from '../core/options.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  hostOf,
+  loadFailed,
+  type Waypost,
+} from '../core/index.ts'
 import type { DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
 import { within } from './deadline.ts'
 import { FOLDERS } from './device-log.ts'
@@ -67,7 +70,7 @@ export async function openDocument(
     const document = await documents.connect(loaded.access, replica, limits, loaded.note)
     void documents.link(document, waypost)
     loaded.note()
-    if (host.isKept) {
+    if (host.isPersistent) {
       syncLater(documents)
       persistAfterFirstEdit(settings.doc)
     }
@@ -113,12 +116,12 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
  * @example
  * for (const { name, link } of await listDocuments(waypost)) console.log(name ?? link)
  */
-export async function listDocuments(waypost: Waypost, options: Limits = {}): Promise<ListedDocument[]> {
+export async function listDocuments(waypost: Waypost, options: CallOptions = {}): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['timeoutMs', 'signal'])
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
   host.edges.forgetRefusal()
-  if (host.isKept) syncLater(documents)
+  if (host.isPersistent) syncLater(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
     (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),

@@ -5,9 +5,7 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_PING_MS } from '../../protocol/documents/limits.ts'
-import type { EdgeAccess } from '../core/edge/edge-access.ts'
-import { SocketRunner } from '../core/edge/socket-runner.ts'
-import { roomErrorOf } from '../core/room/room-error.ts'
+import { type EdgeAccess, roomErrorOf, SocketRunner } from '../core/index.ts'
 import type { KeptSocket, SocketListener } from './log-sync.ts'
 
 /** These end a socket, but a later one may be accepted. */
@@ -16,7 +14,7 @@ const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refuse
 export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): KeptSocket {
   const socket = new SocketRunner({
     pingMs: DOCUMENT_PING_MS,
-    sockets: (give) => edge.keepSocket(`v1/documents/${id}`, give),
+    sockets: (dispatch) => edge.keepSocket(`v1/documents/${id}`, dispatch),
     offer: (pass) => [
       SUBPROTOCOL,
       READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
@@ -37,6 +35,6 @@ export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketList
       })
     },
   })
-  socket.give({ kind: 'start' })
+  socket.dispatch({ kind: 'start' })
   return socket
 }

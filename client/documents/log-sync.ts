@@ -13,7 +13,7 @@ import {
   readFrame,
 } from '../../protocol/documents/frames.ts'
 import { APPEND_DELAY_MS, APPEND_PERIOD_MS, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
-import type { Alarm, Time } from '../core/machine-runner.ts'
+import type { Alarm, Time } from '../core/index.ts'
 import type { DocumentProblem } from './api.ts'
 import type { DeviceLog } from './device-log.ts'
 import { LogConnection, SyncFailure } from './log-connection.ts'

@@ -7,11 +7,7 @@ import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { openHolder } from '../connections/index.ts'
-import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { nowMs, setAlarm } from '../core/machine-runner.ts'
-import type { SelectiveRoom } from '../core/room/selective-room.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, hostOf, nowMs, type SelectiveRoom, setAlarm, type Waypost } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
 /** A newcomer connects to this many members. Updates travel on from there. */
@@ -22,11 +18,11 @@ export async function joinMemberRoom(
   waypost: Waypost,
   { membership, log }: Replica,
   name: string,
-  changed: (tab: Tab, isMember: boolean) => void,
+  changed: (tab: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
-  const members = new Map<string, Tab>()
+  const members = new Map<string, Endpoint>()
   const { links } = hostOf(waypost, 'documents')
-  const departed = new Map<string, Tab>()
+  const departed = new Map<string, Endpoint>()
   let isInterrupted = false
   const forgetDeparted = () => {
     for (const tab of departed.values()) {
@@ -35,7 +31,7 @@ export async function joinMemberRoom(
       changed(tab, false)
     }
   }
-  const hold = (tab: Tab): unknown => holder.hold(tab, () => room.connect(tab))
+  const hold = (tab: Endpoint): unknown => holder.hold(tab, () => room.connect(tab))
   const holder = await openHolder(waypost, {
     changed: (tab, state) => {
       // A timer, unlike a microtask, lets the frames arrive that would end the link's silence.

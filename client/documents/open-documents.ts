@@ -4,11 +4,15 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/documents/limits.ts'
-import type { Limits, Waypost } from '../core/api/types.ts'
-import type { EdgeAccess } from '../core/edge/edge-access.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { REAL_TIME, wallClockMs } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type CallOptions,
+  type EdgeAccess,
+  type Endpoint,
+  type FeatureHost,
+  REAL_TIME,
+  type Waypost,
+  wallClockMs,
+} from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import { openLogSocket } from './log-socket.ts'
 import type { SocketListener } from './log-sync.ts'
@@ -38,7 +42,7 @@ export class OpenDocuments {
   readonly host: FeatureHost
   syncTimer: ReturnType<typeof setTimeout> | undefined
   readonly #open = new Map<SyncedDocument, OpenDocument>()
-  readonly #connected = new Set<Tab>()
+  readonly #connected = new Set<Endpoint>()
 
   static of(host: FeatureHost): OpenDocuments {
     const documents = byHost.get(host) ?? new OpenDocuments(host)
@@ -107,7 +111,7 @@ export class OpenDocuments {
   async connect(
     access: DocumentAccess,
     replica: Replica,
-    limits?: Limits,
+    limits?: CallOptions,
     closed?: () => void,
   ): Promise<SyncedDocument> {
     const opened: OpenDocument = { name: toBase64url(access.id), replica }
@@ -160,7 +164,7 @@ export class OpenDocuments {
   }
 }
 
-async function join(document: SyncedDocument, limits?: Limits): Promise<void> {
+async function join(document: SyncedDocument, limits?: CallOptions): Promise<void> {
   const isRefused = () => ['removed', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
   if (document.error !== undefined) throw document.error

@@ -8,10 +8,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import type { Waypost } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -25,7 +22,7 @@ export class PeerLinks {
   readonly #tag: Uint8Array
   readonly #tabs: BroadcastChannel | undefined
   /** By connection id: the tabs that the members' room has shown, and that still count as members. */
-  readonly #members = new Map<string, Tab>()
+  readonly #members = new Map<string, Endpoint>()
   #leaveRoom: Promise<(() => void) | undefined> | undefined
 
   /** Resolves to undefined if this client has no key. */
@@ -42,7 +39,7 @@ export class PeerLinks {
     this.#host = host
     this.#replica = replica
     this.#tag = tag
-    if (!host.isKept) return
+    if (!host.isPersistent) return
     const tabs = new BroadcastChannel(`waypost documents ${host.self.id} ${toBase64url(tag)}`)
     const peer = {
       name: '',
@@ -55,7 +52,7 @@ export class PeerLinks {
     replica.peers.add(peer)
   }
 
-  peerChanged(tab: Tab, isConnected: boolean): void {
+  peerChanged(tab: Endpoint, isConnected: boolean): void {
     const known = this.#peers.get(tab.connectionId)
     if (known !== undefined) this.#replica.peers.remove(known)
     this.#peers.delete(tab.connectionId)
@@ -68,7 +65,7 @@ export class PeerLinks {
     this.#replica.peers.add(peer)
   }
 
-  #deniedTo({ id, connectionId }: Tab): number | undefined {
+  #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     const member = this.#members.get(connectionId)
     if (member?.id === id) return member.access?.denied ?? 0
     // Any message would let a stranger test guesses of the password. On an open edge, the roster alone decides about other documents.
@@ -76,7 +73,7 @@ export class PeerLinks {
   }
 
   /** The tab has entered the members' room, has other rights now, or no longer counts as a member. */
-  #memberChanged(tab: Tab, isMember: boolean): void {
+  #memberChanged(tab: Endpoint, isMember: boolean): void {
     const peer = this.#peers.get(tab.connectionId)
     if (isMember) this.#members.set(tab.connectionId, tab)
     else this.#members.delete(tab.connectionId)
@@ -85,7 +82,7 @@ export class PeerLinks {
     else if (peer !== undefined) this.#replica.peers.greet(peer)
   }
 
-  receive(from: Tab, bytes: Uint8Array): void {
+  receive(from: Endpoint, bytes: Uint8Array): void {
     const peer = this.#peers.get(from.connectionId)
     if (peer !== undefined && equalBytes(bytes.subarray(0, this.#tag.length), this.#tag))
       this.#replica.receiveFromPeer(peer, bytes.subarray(this.#tag.length))

@@ -10,7 +10,7 @@ import {
 import type { Doc } from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import type { Time } from '../core/machine-runner.ts'
+import type { Time } from '../core/index.ts'
 import { attempt } from './updates.ts'
 
 type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[]>>

@@ -13,8 +13,7 @@ import {
   LIVE_BYTES_MAX,
   LIVE_PERIOD_MS,
 } from '../../protocol/documents/limits.ts'
-import type { Storage } from '../core/identity/storage.ts'
-import { type Alarm, oncePerMicrotask, type Time } from '../core/machine-runner.ts'
+import { type Alarm, oncePerMicrotask, type Storage, type Time } from '../core/index.ts'
 import { DeviceLog } from './device-log.ts'
 import { type KeptSocket, LogSync, type SocketListener } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'

@@ -7,11 +7,14 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { isPeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
-import { Listeners } from '../core/api/listeners.ts'
-import type { Limits } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { wallClockMs } from '../core/machine-runner.ts'
-import { checkChoice, checkOptions } from '../core/options.ts'
+import {
+  type CallOptions,
+  checkChoice,
+  checkOptions,
+  type FeatureHost,
+  Listeners,
+  wallClockMs,
+} from '../core/index.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
 import { within } from './deadline.ts'
 import { formatLink, parseLink } from './document-link.ts'
@@ -66,7 +69,7 @@ export class SyncedDocument implements SharedDocument {
     const { device } = this.#replica
     if (this.#hasLateEdit || this.#replica.isDamaged) return 'memory'
     if (device.pending.size === 0) return 'edge'
-    return this.#host.isKept && device.isStored ? 'device' : 'memory'
+    return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
   get problem(): SharedDocument['problem'] {
@@ -89,7 +92,7 @@ export class SyncedDocument implements SharedDocument {
   }
 
   /** Resolves when the condition holds after a change of status. */
-  async until(what: string, isSo: () => boolean, limits?: Limits): Promise<void> {
+  async until(what: string, isSo: () => boolean, limits?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => isSo() && resolve())
     if (isSo()) resolve()
@@ -129,7 +132,7 @@ export class SyncedDocument implements SharedDocument {
     return hasPassword ? [] : roster.members.map(({ id, role }) => ({ id: peerIdText(id), role }))
   }
 
-  async #invite(role: Role, options?: Limits): Promise<string> {
+  async #invite(role: Role, options?: CallOptions): Promise<string> {
     checkChoice('invite: role', role, ROLES)
     const { suite } = this.#host
     const seed = suite.random(32)
@@ -138,7 +141,7 @@ export class SyncedDocument implements SharedDocument {
     return formatLink({ id: this.#id, seed })
   }
 
-  async #remove(peerOrLink: string, options?: Limits): Promise<void> {
+  async #remove(peerOrLink: string, options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
     const { suite, self } = this.#host
     if (peerOrLink === self.id) return this.#change('remove', () => membership.leave(), options)
@@ -158,7 +161,7 @@ export class SyncedDocument implements SharedDocument {
     await this.#change('remove', build, options)
   }
 
-  async #change(what: string, build: RosterTask['build'], options?: Limits): Promise<void> {
+  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
     checkOptions(what, options, ['timeoutMs', 'signal'])
     const { log, membership } = this.#replica
     if (membership.hasPassword)
@@ -175,7 +178,7 @@ export class SyncedDocument implements SharedDocument {
     await this.#within(what, task.promise, options).finally(() => log.rosterTasks.delete(task))
   }
 
-  #within(what: string, promise: Promise<void>, limits?: Limits): Promise<void> {
+  #within(what: string, promise: Promise<void>, limits?: CallOptions): Promise<void> {
     const cause = () => this.#replica.log.cause
     return within(what, { ...limits, closed: this.#host.signal, cause }, () => promise)
   }

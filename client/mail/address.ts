@@ -1,6 +1,6 @@
 // Names one device of a peer. Sessions, access keys and mailboxes belong to an address.
 
-import type { PeerId } from '../core/types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 
 /** `<peer>.<device>`, or `<peer>` for an owner that names no device. A device id is random, and written like a PeerId. */
 export type DeviceAddress = string

@@ -1,8 +1,8 @@
 // Asks the edge which devices a peer has. The list is not signed: a false entry gets nothing readable, because the peer signs all prekeys.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
-import { wallClockMs } from '../core/machine-runner.ts'
-import type { PeerId } from '../core/types.ts'
+import { wallClockMs } from '../core/index.ts'
 import { type DeviceAddress, deviceAddress } from './address.ts'
 import type { MailServers } from './mailboxes.ts'
 

@@ -1,7 +1,7 @@
 // The id of this device. All tabs of the identity share it, and backups do not contain it.
 
 import { PEER_ID_BYTES } from '../../protocol/core/identity/peer-id.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import type { FeatureHost } from '../core/index.ts'
 import { DEVICE } from './storage.ts'
 
 export async function openDeviceId({ storage, suite }: FeatureHost): Promise<Uint8Array> {

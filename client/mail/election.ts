@@ -9,8 +9,7 @@
 //    raises a fence in the storage before it reads anything, and from then on the database itself refuses the commits of earlier leaders.
 //    Mail commits before it sends or acknowledges an envelope, so a former leader cannot do any harm.
 
-import type { Storage } from '../core/identity/storage.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type Alarm, nowMs, type Storage, setAlarm } from '../core/index.ts'
 
 export interface ElectionListener {
   /** This tab leads until `term` is aborted. It must write through `storage` only. */

@@ -2,7 +2,7 @@
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { Queue } from '../../protocol/core/base/queue.ts'
-import type { PeerId } from '../core/types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { InRecord } from './storage.ts'
 
 /** Messages that the application may handle at once. The limit keeps handlers that never settle from taking all of them. */

@@ -1,13 +1,12 @@
 // Mail as a feature: delivers messages to peers that are away.
 
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
+import { hostOf, type Waypost } from '../core/index.ts'
 import type { MailStatus } from './mail.ts'
 
 export type { MailStatus }
 
-declare module '../core/types.ts' {
+declare module '../core/index.ts' {
   interface FeatureStatus {
     /** Undefined if the identity is not kept. */
     readonly mail?: MailStatus
@@ -17,7 +16,7 @@ declare module '../core/types.ts' {
 /** Only a kept identity has mail, because peers could not answer another one. Its mailbox opens at once: messages may be in it. */
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
-  if (!host.isKept) return
+  if (!host.isPersistent) return
   const { Mail } = await import('./mail.ts')
   const mail = new Mail(host)
   host.showStatus(() => mail.status)

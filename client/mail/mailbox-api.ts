@@ -4,14 +4,13 @@
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
 import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import type { EdgeAccess } from '../core/edge/edge-access.ts'
-import type { EdgeRequest } from '../core/edge/edge-fetch.ts'
-import type { PeerId } from '../core/types.ts'
+import type { EdgeAccess, EdgeRequest } from '../core/index.ts'
 import { type DeviceAddress, splitAddress } from './address.ts'
 
 export type PutAnswer =

@@ -10,9 +10,7 @@ import type {
   MailboxClientInput,
   ReceivedEnvelope,
 } from '../../protocol/mail/mailbox-client/types.ts'
-import type { EdgeAccess } from '../core/edge/edge-access.ts'
-import type { EdgeSocket } from '../core/edge/edge-socket.ts'
-import { MachineRunner, oncePerMicrotask } from '../core/machine-runner.ts'
+import { type EdgeAccess, type EdgeSocket, MachineRunner, oncePerMicrotask } from '../core/index.ts'
 
 export interface MailboxListener {
   /** The mailbox is connected. It says how many envelopes and one-time prekeys it has. */
@@ -39,11 +37,11 @@ export class MailboxConnection {
   readonly #listener: MailboxListener
   readonly #runner: MachineRunner<MailboxClientInput, MailboxClientEffect>
   readonly #sockets: EdgeSocket
-  readonly #endTurn = oncePerMicrotask(() => this.#runner.give({ kind: 'endOfTurn' }))
+  readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
 
   constructor(path: string, edge: EdgeAccess, listener: MailboxListener) {
     this.#listener = listener
-    this.#sockets = edge.keepSocket(path, (input) => this.give(input))
+    this.#sockets = edge.keepSocket(path, (input) => this.dispatch(input))
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
@@ -57,8 +55,8 @@ export class MailboxConnection {
     return this.#machine.holds(envelopeId)
   }
 
-  give(input: MailboxClientInput): void {
-    this.#runner.give(input)
+  dispatch(input: MailboxClientInput): void {
+    this.#runner.dispatch(input)
     if (input.kind === 'ack') this.#endTurn()
   }
 

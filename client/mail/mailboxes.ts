@@ -11,9 +11,7 @@ import {
   MAIL_RETRY_MAX_MS,
 } from '../../protocol/mail/device-limits.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
-import type { EdgeAccess } from '../core/edge/edge-access.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { type Alarm, nowMs, setAlarm } from '../core/machine-runner.ts'
+import { type Alarm, type EdgeAccess, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { MailboxConnection } from './mailbox-connection.ts'
 import { PrekeyPublisher } from './prekeys.ts'
@@ -98,11 +96,11 @@ export class Mailboxes {
     this.#addMissing()
     this.#isStarted = true
     this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
-    for (const { connection } of this.#mailboxes.values()) connection.give({ kind: 'start' })
+    for (const { connection } of this.#mailboxes.values()) connection.dispatch({ kind: 'start' })
   }
 
   networkChanged(): void {
-    for (const { connection } of this.#mailboxes.values()) connection.give({ kind: 'networkChanged' })
+    for (const { connection } of this.#mailboxes.values()) connection.dispatch({ kind: 'networkChanged' })
   }
 
   /** Requests to edges that are not in use any more are repeated at the one that is. */
@@ -117,7 +115,7 @@ export class Mailboxes {
   delete(ids: readonly Uint8Array[]): void {
     for (const { connection } of this.#mailboxes.values()) {
       const own = ids.filter((id) => connection.holds(id))
-      if (own.length > 0) connection.give({ kind: 'ack', ids: own })
+      if (own.length > 0) connection.dispatch({ kind: 'ack', ids: own })
     }
   }
 
@@ -126,7 +124,7 @@ export class Mailboxes {
     clearInterval(this.#refreshTimer)
     for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
       nextPublication?.cancel()
-      connection.give({ kind: 'close' })
+      connection.dispatch({ kind: 'close' })
       api.close()
     }
   }
@@ -168,7 +166,7 @@ export class Mailboxes {
     }
     this.#mailboxes.set(edge, mailbox)
     if (this.#isClosed) api.close()
-    else if (this.#isStarted) mailbox.connection.give({ kind: 'start' })
+    else if (this.#isStarted) mailbox.connection.dispatch({ kind: 'start' })
     return mailbox
   }
 

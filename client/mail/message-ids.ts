@@ -3,11 +3,10 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_IDS_REMEMBERED } from '../../protocol/mail/device-limits.ts'
 import { MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
-import type { Storage } from '../core/identity/storage.ts'
-import type { PeerId } from '../core/types.ts'
+import type { Storage } from '../core/index.ts'
 import { type Changes, IDS, numbered, numberOf } from './storage.ts'
 
 /** Of the sender's PeerId. Two keys whose ids share 96 bits cannot be found. */

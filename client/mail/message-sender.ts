@@ -12,6 +12,7 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   MAIL_LINK_STALL_MS,
   MAIL_MESSAGE_BYTES_MAX,
@@ -21,11 +22,17 @@ import {
 } from '../../protocol/mail/device-limits.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
-import type { MailReceipt, Receipt } from '../core/api/types.ts'
-import type { MessageLink, OutgoingMessage } from '../core/features/away-handler.ts'
-import type { Storage } from '../core/identity/storage.ts'
-import { type Alarm, nowMs, setAlarm, wallClockMs } from '../core/machine-runner.ts'
-import type { PeerId } from '../core/types.ts'
+import {
+  type Alarm,
+  type MailReceipt,
+  type MessageLink,
+  nowMs,
+  type OutgoingMessage,
+  type Receipt,
+  type Storage,
+  setAlarm,
+  wallClockMs,
+} from '../core/index.ts'
 import type { DeviceDirectory } from './device-directory.ts'
 import type { Outbox } from './outbox.ts'
 import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'
@@ -328,7 +335,7 @@ export class MessageSender {
     line.waiting.clear()
     for (const id of ids) line.unread.add(id)
     for (const id of ids) {
-      if (this.#outbox?.has(id)) this.#outbox.give({ kind: 'release', id })
+      if (this.#outbox?.has(id)) this.#outbox.dispatch({ kind: 'release', id })
       else this.#store(id)
     }
     this.#advance(line)
@@ -360,7 +367,7 @@ export class MessageSender {
   }
 
   #cancel(id: string): void {
-    if (this.#outbox !== undefined) this.#outbox.give({ kind: 'cancel', id })
+    if (this.#outbox !== undefined) this.#outbox.dispatch({ kind: 'cancel', id })
     else if (this.#sending.get(id)?.line?.held.has(id) === false) this.#tabs.post({ kind: 'cancel', id })
   }
 

@@ -12,7 +12,7 @@ import {
   RECEIPTS_OVERHEAD_BYTES,
 } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
-import type { Storage } from '../core/identity/storage.ts'
+import type { Storage } from '../core/index.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
 /** Fits into an envelope together with receipts and an access key. */

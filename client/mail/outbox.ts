@@ -16,7 +16,7 @@ import {
   type OutboxInput,
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
-import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/machine-runner.ts'
+import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
 import type { DeviceAddress } from './address.ts'
 import type { DeviceDirectory } from './device-directory.ts'
 import { MailboxAccess } from './mailbox-access.ts'
@@ -153,8 +153,8 @@ export class Outbox {
     this.#add(id, { record: whole, parts }, { held: isOnLink })
   }
 
-  give(input: Extract<OutboxInput, { kind: 'release' | 'cancel' | 'networkChanged' | 'ending' }>): void {
-    this.#runner.give(input)
+  dispatch(input: Extract<OutboxInput, { kind: 'release' | 'cancel' | 'networkChanged' | 'ending' }>): void {
+    this.#runner.dispatch(input)
   }
 
   /** The peer has read or refused the message. If this commit fails, the first message of the next run takes the mailbox needlessly. */
@@ -179,7 +179,7 @@ export class Outbox {
     const expiresAtMs = this.#clock.nowMs() + message.record.expiresAtMs - wallClockMs()
     const sealed = stored === undefined ? undefined : { envelopes: parts, stored }
     const item = { id, to, priority, expiresAtMs, sealed, isReceipt: !message.record.isMessage }
-    this.#runner.give({ kind: 'add', item, ...how })
+    this.#runner.dispatch({ kind: 'add', item, ...how })
   }
 
   #perform(effect: OutboxEffect): void {
@@ -249,7 +249,7 @@ export class Outbox {
 
   #storageFailed(id: string, problem: unknown): void {
     this.#problems.set(id, problem)
-    this.#runner.give({ kind: 'unsealed', id, why: 'broken' })
+    this.#runner.dispatch({ kind: 'unsealed', id, why: 'broken' })
   }
 
   // ---- encrypting ----------------------------------------------------------------------------------------------
@@ -261,13 +261,14 @@ export class Outbox {
       const recipients = await this.#recipientsOf(record)
       if (recipients instanceof WaypostError) {
         this.#problems.set(id, recipients)
-        return this.#runner.give({ kind: 'unsealed', id, why: 'refused' })
+        return this.#runner.dispatch({ kind: 'unsealed', id, why: 'refused' })
       }
-      if (typeof recipients === 'string') return this.#runner.give({ kind: 'unsealed', id, why: recipients })
+      if (typeof recipients === 'string')
+        return this.#runner.dispatch({ kind: 'unsealed', id, why: recipients })
       const envelopes = await this.#state.inTurn(() =>
         this.#encryptInTurn(id, record.to as PeerId, recipients),
       )
-      if (envelopes !== undefined) this.#runner.give({ kind: 'sealed', id, envelopes })
+      if (envelopes !== undefined) this.#runner.dispatch({ kind: 'sealed', id, envelopes })
     } catch (problem) {
       this.#storageFailed(id, problem)
     }
@@ -371,12 +372,12 @@ export class Outbox {
       // The message fails only if the mailboxes of all devices refuse it.
       const addresses = record.addresses.map((address) => (address === mailbox ? '' : address))
       if (!FINAL_REFUSALS.includes(reason) || addresses.every((address) => address === ''))
-        return this.#runner.give({ kind: 'refused', id, reason, retryAfterMs })
+        return this.#runner.dispatch({ kind: 'refused', id, reason, retryAfterMs })
       message.record = { ...record, addresses }
       await this.#stored(id, message, index)
     }
     const retryLater = (retryAfterMs = 0) =>
-      this.#runner.give({ kind: 'refused', id, reason: 'unreachable', retryAfterMs })
+      this.#runner.dispatch({ kind: 'refused', id, reason: 'unreachable', retryAfterMs })
     try {
       const digest = await this.#state.suite.hash.sha256(envelope)
       const ttlS = Math.max(1, Math.ceil((record.expiresAtMs - wallClockMs()) / 1_000))
@@ -408,6 +409,6 @@ export class Outbox {
     // The next run need not put these envelopes again. If this commit fails it does, and the mailbox recognises them.
     if (index + 1 < message.parts.length && this.#messages.has(id))
       await this.#state.storage.commit(new Map([[OUT + id, packOut(message.record)]])).catch(() => {})
-    this.#runner.give({ kind: 'stored', id })
+    this.#runner.dispatch({ kind: 'stored', id })
   }
 }

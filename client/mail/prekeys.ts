@@ -6,7 +6,7 @@ import { forgetOldPrekeys, makePrekeys, replenish } from '../../protocol/mail/cr
 import { MAIL_REPLENISH_MS } from '../../protocol/mail/device-limits.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
-import { nowMs, wallClockMs } from '../core/machine-runner.ts'
+import { nowMs, wallClockMs } from '../core/index.ts'
 import type { MailboxApi } from './mailbox-api.ts'
 import type { MailState } from './state.ts'
 import type { Changes } from './storage.ts'

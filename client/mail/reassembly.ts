@@ -4,6 +4,7 @@
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   MAIL_MESSAGE_BYTES_MAX,
   MAIL_PARTIALS_MAX,
@@ -11,8 +12,7 @@ import {
   MAIL_PARTS_MAX,
 } from '../../protocol/mail/device-limits.ts'
 import type { MailPart } from '../../protocol/mail/envelope-content.ts'
-import type { Storage } from '../core/identity/storage.ts'
-import type { PeerId } from '../core/types.ts'
+import type { Storage } from '../core/index.ts'
 import { type Changes, PART, partName } from './storage.ts'
 
 interface IncompleteMessage {

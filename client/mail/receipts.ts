@@ -1,8 +1,8 @@
 // Sends receipts to the senders of messages: at once over a link, or else with the next message to them, or after two seconds in an envelope of its own.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent, type MailReceipt } from '../../protocol/mail/envelope-content.ts'
-import type { PeerId } from '../core/types.ts'
 import type { MailState } from './state.ts'
 import type { Changes } from './storage.ts'
 

@@ -16,8 +16,7 @@ import { type Correspondence, newCorrespondence } from '../../protocol/mail/cryp
 import { MAIL_PEERS_MAX, MAIL_UNSENT_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import type { MailReceipt } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import type { Storage } from '../core/identity/storage.ts'
-import { wallClockMs } from '../core/machine-runner.ts'
+import { type Storage, wallClockMs } from '../core/index.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from './address.ts'
 import { MessageIds } from './message-ids.ts'
 import {

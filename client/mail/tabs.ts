@@ -2,9 +2,8 @@
 // what arrives. In Node this connects the clients of one process. Other processes wait until they are elected.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { MailReceipt, Receipt } from '../core/api/types.ts'
-import type { OutgoingMessage, ReceivedMessage } from '../core/features/away-handler.ts'
-import type { PeerId } from '../core/types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { MailReceipt, OutgoingMessage, Receipt, ReceivedMessage } from '../core/index.ts'
 
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 

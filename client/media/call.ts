@@ -4,10 +4,13 @@
 // Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { MediaRoom, RoomOf } from '../core/features/media-handler.ts'
-import type { Tab } from '../core/types.ts'
-import { withCurrentRole } from '../core/webrtc/dtls-role.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type MediaRoom,
+  type RoomOf,
+  withCurrentRole,
+} from '../core/index.ts'
 
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
 const PICTURE_BITS_PER_SECOND = 3_000_000
@@ -41,7 +44,7 @@ interface RemoteStream {
 }
 
 export class Call {
-  readonly #tab: Tab
+  readonly #tab: Endpoint
   readonly #host: FeatureHost
   readonly #roomOf: RoomOf
   readonly #isPolite: boolean
@@ -60,7 +63,7 @@ export class Call {
   /** Signals are handled one after another. */
   #work: Promise<void>
 
-  constructor(tab: Tab, host: FeatureHost, roomOf: RoomOf) {
+  constructor(tab: Endpoint, host: FeatureHost, roomOf: RoomOf) {
     this.#tab = tab
     this.#host = host
     this.#roomOf = roomOf

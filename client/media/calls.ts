@@ -1,10 +1,13 @@
 // Decides which tab gets which stream. Each pair of tabs that share one has a call.
 
-import type { To } from '../core/api/types.ts'
-import { watchNetwork } from '../core/edge/network-change.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { MediaRoom, RoomOf } from '../core/features/media-handler.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type MediaRoom,
+  type RoomOf,
+  type To,
+  watchNetwork,
+} from '../core/index.ts'
 import { Call } from './call.ts'
 
 interface SharedStream {
@@ -49,13 +52,13 @@ export class Calls {
     return [...this.#calls.values()].some(({ isActive }) => isActive)
   }
 
-  receive(from: Tab, bytes: Uint8Array): void {
+  receive(from: Endpoint, bytes: Uint8Array): void {
     this.#call(from).receive(bytes)
   }
 
   /** Gives each member the streams that are meant for it, and ends calls with those who left. */
   membersChanged(): void {
-    const streams = new Map<string, { readonly tab: Tab; readonly rooms: Map<MediaStream, string> }>()
+    const streams = new Map<string, { readonly tab: Endpoint; readonly rooms: Map<MediaStream, string> }>()
     for (const { room, stream, to } of this.#shared) {
       for (const tab of room.everyone) {
         if (to !== undefined && !isTo(tab, to)) continue
@@ -77,7 +80,7 @@ export class Calls {
     for (const [connectionId, call] of this.#calls) this.#end(connectionId, call)
   }
 
-  #call(tab: Tab): Call {
+  #call(tab: Endpoint): Call {
     const call = this.#calls.get(tab.connectionId) ?? new Call(tab, this.#host, this.#roomOf)
     this.#calls.set(tab.connectionId, call)
     return call
@@ -89,7 +92,7 @@ export class Calls {
   }
 }
 
-function isTo({ id, connectionId }: Tab, to: To): boolean {
+function isTo({ id, connectionId }: Endpoint, to: To): boolean {
   if (typeof to === 'string') return id === to
   return 'connectionId' in to ? connectionId === to.connectionId : id === to.id
 }

@@ -1,11 +1,10 @@
 // Calls as a feature: the audio and video that applications share in rooms.
 
-import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
+import { hostOf, type Waypost } from '../core/index.ts'
 import type { CallStatus } from './call.ts'
 import type { Calls } from './calls.ts'
 
-declare module '../core/types.ts' {
+declare module '../core/index.ts' {
   interface FeatureStatus {
     /** Undefined before the first call. */
     readonly media?: readonly CallStatus[]

@@ -1,13 +1,10 @@
 // Reports of this client to the edge: in each room its links to members of that room, and how many messages arrived. The edge says how
 // often it wants them. They are what the dashboard and the health API show.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeReport, pairRank, type ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS, REPORT_SPREAD } from '../../protocol/monitoring/limits.ts'
-import type { Waypost } from '../core/api/types.ts'
-import type { FeatureHost, RoomLink } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import type { PeerId } from '../core/types.ts'
+import { type FeatureHost, hostOf, type RoomLink, type Waypost } from '../core/index.ts'
 import { OwnCounts } from './own-counts.ts'
 
 /**

@@ -7,8 +7,7 @@ import {
   COUNTED_ERRORS,
 } from '../../protocol/monitoring/client-counts.ts'
 import { PATH_SECONDS_MIN } from '../../protocol/monitoring/limits.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { Tab } from '../core/types.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
 
 /** Errors of all clients in this page, since any of them last reported. */
 let errors: Record<string, number> = {}
@@ -49,7 +48,7 @@ export class OwnCounts {
     this.#offlineSinceMs = undefined
   }
 
-  #linkChanged(tab: Tab): void {
+  #linkChanged(tab: Endpoint): void {
     const link = this.#host.links.of(tab)
     const path = link?.isReachable ? (link.heardAtMs === undefined ? 'relay' : 'direct') : undefined
     const before = this.#paths.get(tab.connectionId)

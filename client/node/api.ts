@@ -1,7 +1,7 @@
 // The types of `waypost/node`.
 
 import type { Transport } from '../../protocol/node/transports.ts'
-import type { Closable, ConnectOptions, On, PeerId } from '../core/api/types.ts'
+import type { Closable, ConnectOptions, On, PeerId } from '../core/index.ts'
 
 export interface NodeOptions extends ConnectOptions {
   /** The folder for identities and their data. Default: `.waypost/identities` in the user's home. */

@@ -2,13 +2,12 @@
 
 import { type Address, addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import { REDIAL_MS, SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS } from '../../protocol/node/limits.ts'
-import { nowMs } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, nowMs } from '../core/index.ts'
 
 export interface DiallerOwner {
-  dial(address: Address, source: string): Promise<Tab>
+  dial(address: Address, source: string): Promise<Endpoint>
   /** Returns false if the tab is found already, or is not wanted. */
-  wants(tab: Tab): boolean
+  wants(tab: Endpoint): boolean
   problem(error: unknown, source: string): void
 }
 
@@ -16,7 +15,7 @@ interface Target {
   readonly address: Address
   /** The first one gets the credit. */
   readonly sources: Set<string>
-  tab?: Tab
+  tab?: Endpoint
   tries: number
   dueAtMs: number
 }

@@ -9,13 +9,15 @@ import {
   SOURCE_TIMEOUT_MS,
   VERIFY_MS,
 } from '../../protocol/node/limits.ts'
-import { Listeners } from '../core/api/listeners.ts'
-import type { Waypost } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs } from '../core/machine-runner.ts'
-import { checkOptions } from '../core/options.ts'
-import type { SelectiveRoom } from '../core/room/selective-room.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  Listeners,
+  nowMs,
+  type SelectiveRoom,
+  type Waypost,
+} from '../core/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { Dialler } from './dialler.ts'
@@ -27,7 +29,7 @@ import { KEY_BYTES } from './tcp-listener.ts'
 
 /** A tab that gets our proof when its link works. */
 interface Candidate {
-  readonly tab: Tab
+  readonly tab: Endpoint
   readonly source: string
   /** Members of the room at the edge do not expire. */
   readonly untilMs: number
@@ -53,7 +55,7 @@ export class Finder {
   readonly #sources: readonly PeerSource[]
   /** Both by connection id. */
   readonly #candidates = new Map<string, Candidate>()
-  readonly #found = new Map<string, NodePeer & Tab>()
+  readonly #found = new Map<string, NodePeer & Endpoint>()
   readonly #closing = new AbortController()
   readonly #timers: readonly ReturnType<typeof setInterval>[]
   #room: SelectiveRoom | undefined
@@ -181,7 +183,7 @@ export class Finder {
 
   #accepts(id: string): boolean {
     const { self, isBlocked } = this.#host
-    if (id === self.id || isBlocked(id as Tab['id']) || this.#found.size >= FOUND_PEERS_MAX) return false
+    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) return false
     try {
       return this.#options.accept === undefined || this.#options.accept(id) === true
     } catch (error) {
@@ -190,11 +192,11 @@ export class Finder {
     }
   }
 
-  #isFound({ id, connectionId }: Tab): boolean {
+  #isFound({ id, connectionId }: Endpoint): boolean {
     return this.#found.get(connectionId)?.id === id
   }
 
-  #consider({ id, connectionId }: Tab, source: string, untilMs: number): void {
+  #consider({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
     const tab = { id, connectionId }
     const known = this.#candidates.get(connectionId)
     if (known === undefined || known.untilMs <= untilMs)
@@ -204,7 +206,7 @@ export class Finder {
     this.#linkChanged(tab)
   }
 
-  #linkChanged({ connectionId }: Tab): void {
+  #linkChanged({ connectionId }: Endpoint): void {
     const [candidate, found] = [this.#candidates.get(connectionId), this.#found.get(connectionId)]
     const tab = found ?? candidate?.tab
     if (tab === undefined || this.#closing.signal.aborted) return
@@ -216,12 +218,12 @@ export class Finder {
     this.#listeners.emit('leave', found)
   }
 
-  #sendProof(to: Tab, kind: number): void {
+  #sendProof(to: Endpoint, kind: number): void {
     const message = Buffer.concat([this.#key.tag, Uint8Array.of(kind), this.#key.proof(this.#host.self, to)])
     this.#host.send(to, message).catch(() => {}) // The link has ended.
   }
 
-  #receive(from: Tab, message: Uint8Array): void {
+  #receive(from: Endpoint, message: Uint8Array): void {
     if (!equalBytes(message.subarray(0, KEY_BYTES), this.#key.tag)) return
     const isProof = this.#key.isProof(message.subarray(KEY_BYTES + 1), from, this.#host.self)
     if (!isProof || !(this.#isFound(from) || this.#accepts(from.id)))

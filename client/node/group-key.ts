@@ -1,7 +1,7 @@
 // The key that peers derive from the name of their group. Sources see only a tag of it, and peers prove that they have it.
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
-import type { Tab } from '../core/types.ts'
+import type { Endpoint } from '../core/index.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
 export class GroupKey {
@@ -20,11 +20,11 @@ export class GroupKey {
   }
 
   /** A proof names both tabs, so it is of no use to its receiver or to a third peer. */
-  proof(from: Tab, to: Tab): Buffer {
+  proof(from: Endpoint, to: Endpoint): Buffer {
     return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
   }
 
-  isProof(bytes: Uint8Array, from: Tab, to: Tab): boolean {
+  isProof(bytes: Uint8Array, from: Endpoint, to: Endpoint): boolean {
     const expected = this.proof(from, to)
     return bytes.length === expected.length && timingSafeEqual(bytes, expected)
   }

@@ -3,9 +3,7 @@
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { CONNECT_OPTIONS, connect as connectClient } from '../connect.ts'
-import type { ConnectOptions, Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { checkOptions } from '../core/options.ts'
+import { type ConnectOptions, checkOptions, hostOf, type Waypost } from '../core/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
 import { Finder } from './finder.ts'
@@ -21,7 +19,7 @@ export type {
   PeerSource,
 } from './api.ts'
 
-declare module '../core/types.ts' {
+declare module '../core/index.ts' {
   interface FeatureStatus {
     readonly node?: NodeStatus
   }

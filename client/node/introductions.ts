@@ -8,18 +8,16 @@ import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/iden
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { UNVERIFIED_MAX, VERIFY_MS } from '../../protocol/node/limits.ts'
-import { HandshakeLimit } from '../core/link/handshake-tasks.ts'
-import { nowMs } from '../core/machine-runner.ts'
-import type { Tab } from '../core/types.ts'
+import { type Endpoint, HandshakeLimit, nowMs } from '../core/index.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
-  isFound(tab: Tab): boolean
+  isFound(tab: Endpoint): boolean
   /** There is a link to a tab that may be of the group. */
-  introduced(tab: Tab, source: string): void
+  introduced(tab: Endpoint, source: string): void
 }
 
 type Connector = Pick<NodeConnector, 'host' | 'listener' | 'dialled'>
@@ -55,10 +53,10 @@ export class Introductions {
   }
 
   /** Resolves to the tab that answers at the address. It is not verified yet. */
-  dial(address: Address, source: string): Promise<Tab> {
-    const { promise, resolve, reject } = Promise.withResolvers<Tab>()
+  dial(address: Address, source: string): Promise<Endpoint> {
+    const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
-    let tab: Tab | undefined
+    let tab: Endpoint | undefined
     this.#watch(socket, () => tab)
     socket.onClose = (error) =>
       reject(
@@ -80,7 +78,7 @@ export class Introductions {
     return promise
   }
 
-  verified({ connectionId }: Tab): void {
+  verified({ connectionId }: Endpoint): void {
     const carrier = this.#carriers.get(connectionId)
     if (carrier !== undefined) this.#unverified.delete(carrier.socket)
   }
@@ -108,7 +106,7 @@ export class Introductions {
   }
 
   /** Closes the socket unless its peer is verified in time. */
-  #watch(socket: FrameSocket, tabOf: () => Tab | undefined): void {
+  #watch(socket: FrameSocket, tabOf: () => Endpoint | undefined): void {
     const timer = setTimeout(() => {
       const tab = tabOf()
       if (tab === undefined || !this.#owner.isFound(tab)) socket.close()
@@ -124,7 +122,7 @@ export class Introductions {
   }
 
   /** `address` is set if we have dialled. */
-  #carry(socket: FrameSocket, tab: Tab, source: string, address?: Address): void {
+  #carry(socket: FrameSocket, tab: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
     const { connectionId } = tab
     // If both peers dial at once, both keep the socket of the lower connection id.
@@ -158,7 +156,7 @@ export class Introductions {
     this.#owner.introduced(tab, source)
   }
 
-  #tabIn(introduction: Uint8Array): Tab | undefined {
+  #tabIn(introduction: Uint8Array): Endpoint | undefined {
     const sessionAt = KEY_BYTES + PEER_ID_BYTES
     if (introduction.length !== sessionAt + SESSION_BYTES) return undefined
     if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#tag)) return undefined

@@ -4,8 +4,7 @@ import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { ADDRESS_AWAITED_MS, ADDRESS_VALID_MS } from '../../protocol/node/limits.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs } from '../core/machine-runner.ts'
+import { type FeatureHost, nowMs } from '../core/index.ts'
 
 export const LOOPBACK = '127.0.0.1'
 

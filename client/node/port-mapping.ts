@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { LEASE_SECONDS, MAPPING_RETRY_MS } from '../../protocol/node/limits.ts'
 import { GATEWAY_PORT, type Lease, NAT_PMP, PCP, PCP_NONCE_BYTES } from '../../protocol/node/port-mapping.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/machine-runner.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/index.ts'
 import type { MappingStatus } from './api.ts'
 import { askByUpnp, askGateway, defaultGateway } from './gateway.ts'
 

@@ -6,7 +6,7 @@ import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'nod
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { CANDIDATES_MAX, DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
-import { DATA_CHANNELS } from '../core/webrtc/direct-path.ts'
+import { DATA_CHANNELS } from '../core/index.ts'
 import { mayDial } from './own-addresses.ts'
 
 export type RtcLibrary = typeof PeerConnection

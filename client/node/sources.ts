@@ -2,8 +2,7 @@
 
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
-import type { Waypost } from '../core/api/types.ts'
-import { leaseClockMs } from '../core/machine-runner.ts'
+import { leaseClockMs, type Waypost } from '../core/index.ts'
 import { openDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'

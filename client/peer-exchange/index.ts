@@ -2,8 +2,7 @@
 // peer connected, or when it is first needed.
 
 import { LOAD_AFTER_MS } from '../../protocol/peer-exchange/limits.ts'
-import type { Waypost } from '../core/api/types.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
+import { hostOf, type Waypost } from '../core/index.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
 import type { PeerExchange } from './peer-exchange.ts'
 

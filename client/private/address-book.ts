@@ -2,13 +2,13 @@
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_PREKEY_ROTATION_MS, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import { ADDRESS_DAYS } from '../../protocol/private/limits.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { PeerId } from '../core/types.ts'
+import type { FeatureHost } from '../core/index.ts'
 
 interface OwnState {
   readonly salt: Uint8Array

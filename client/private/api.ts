@@ -1,18 +1,18 @@
 // The types of `waypost/private`.
 
 import type {
+  CallOptions,
   ChannelEvents,
   ChannelOptions,
   Closable,
   Contact,
-  Limits,
   On,
   PeerId,
   Receipt,
-} from '../core/api/types.ts'
+} from '../core/index.ts'
 
 /** `timeoutMs` and `signal` limit the opening. */
-export interface PrivateRoutesOptions extends Limits {
+export interface PrivateRoutesOptions extends CallOptions {
   /** Also forward the cells of others. With `true`, the edge chooses the layer. Default: true in Node, false in browsers. */
   readonly hop?: boolean | 'entry' | 'middle' | 'delivery'
   /** Hops whose owners you know. Messages then leave only through an entry hop of this list. They are preferred for delivery too. */
@@ -28,7 +28,7 @@ export interface PrivateRoutes extends Closable {
     options?: ChannelOptions<Message>,
   ): PrivateChannel<Message, Reply>
   /** Resolves to a text that lets others write to us for 30 days. With `renew`, our mailbox refuses all earlier addresses. Times out like `send`. */
-  address(options?: Limits & { readonly renew?: boolean }): Promise<string>
+  address(options?: CallOptions & { readonly renew?: boolean }): Promise<string>
   status(): PrivateStatus
 }
 
@@ -41,7 +41,7 @@ export interface PrivateStatus {
   readonly layer: 'entry' | 'middle' | 'delivery' | undefined
 }
 
-export interface PrivateSendOptions extends Limits {
+export interface PrivateSendOptions extends CallOptions {
   /** An address. Or a peer that has written to us, or that has shared its address in a room. */
   readonly to: string | Contact
 }

@@ -9,18 +9,25 @@ import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { whenHandled } from '../core/api/channel-owner.ts'
-import { Channels } from '../core/api/channels.ts'
-import type { ChannelOptions, Contact, SendOptions, To, Via } from '../core/api/types.ts'
-import { checkOptions, refuseUnknown } from '../core/options.ts'
-import type { Tab } from '../core/types.ts'
+import {
+  type ChannelOptions,
+  Channels,
+  type Contact,
+  checkOptions,
+  type Endpoint,
+  refuseUnknown,
+  type SendOptions,
+  type To,
+  type Via,
+  whenHandled,
+} from '../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningUser } from './user.ts'
 
 /** Stands for the tab of a request or a reply. */
-interface Recipient extends Tab {
+interface Recipient extends Endpoint {
   readonly address: PrivateAddress
   readonly isReply: boolean
 }

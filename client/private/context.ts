@@ -1,7 +1,7 @@
 // The services that all parts of private routes share.
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import type { FeatureHost } from '../core/index.ts'
 import type { Directory } from './directory.ts'
 import type { HopLinks } from './hop-links.ts'
 

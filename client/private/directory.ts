@@ -8,8 +8,7 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { nowMs, setAlarm, type Time, watchClock } from '../core/machine-runner.ts'
+import { type FeatureHost, nowMs, setAlarm, type Time, watchClock } from '../core/index.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]

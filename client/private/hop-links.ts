@@ -1,16 +1,15 @@
 // The links between users and hops. Each hop has a hidden room, which its users and the hops
 // before it join. A link is direct where that works. Otherwise the room relays it.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import type { SelectiveRoom } from '../core/room/selective-room.ts'
-import type { PeerId, Tab } from '../core/types.ts'
+import type { Endpoint, FeatureHost, SelectiveRoom } from '../core/index.ts'
 
 interface HopRoom {
   readonly room: SelectiveRoom
   /** The hop's tab. A direct link to it outlasts the room's socket. */
-  tab?: Tab
+  tab?: Endpoint
   isInterrupted: boolean
 }
 

@@ -3,7 +3,7 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openBox } from '../../protocol/private/crypto/boxes.ts'
 import { signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
@@ -11,8 +11,7 @@ import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../protocol/private/frames.ts'
 import { type HopEffect, type HopInput, HopMachine } from '../../protocol/private/hop/machine.ts'
 import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
-import { MachineRunner } from '../core/machine-runner.ts'
-import type { PeerId } from '../core/types.ts'
+import { MachineRunner } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './directory.ts'
 
@@ -42,11 +41,11 @@ export class RunningHop {
   }
 
   async receive(from: PeerId, frame: RouteFrame): Promise<void> {
-    if (frame.kind === 'cell') this.#runner?.give({ kind: 'cell', from, cell: frame })
-    else if (frame.kind === 'end') this.#runner?.give({ ...frame, from })
+    if (frame.kind === 'cell') this.#runner?.dispatch({ kind: 'cell', from, cell: frame })
+    else if (frame.kind === 'end') this.#runner?.dispatch({ ...frame, from })
     else if (frame.kind === 'hello') {
       const mailbox = await privateMailboxId(this.#context.host.suite.hash, parsePeerId(from), frame.salt)
-      this.#runner?.give({ kind: 'hello', from, mailbox })
+      this.#runner?.dispatch({ kind: 'hello', from, mailbox })
     }
   }
 
@@ -104,7 +103,7 @@ export class RunningHop {
     this.#runner =
       this.#machine &&
       new MachineRunner(this.#machine, (effect) => void this.#perform(effect), directory.time)
-    this.#runner?.give({ kind: 'wake' })
+    this.#runner?.dispatch({ kind: 'wake' })
   }
 
   async #perform(effect: HopEffect): Promise<void> {
@@ -116,7 +115,7 @@ export class RunningHop {
         const { tick } = effect.cell
         const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
         const content = key && this.layer && (await openBox(host.suite, key.pair, this.layer, effect.cell))
-        return this.#runner?.give({ kind: 'opened', tick, content })
+        return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }
       case 'put':
         // The sender tries another hop if the directory does not list its envelope.

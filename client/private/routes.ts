@@ -4,6 +4,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { censusOf, type Layer } from '../../protocol/private/directory.ts'
 import {
@@ -13,9 +14,7 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { within } from '../core/features/within.ts'
-import { checkOptions } from '../core/options.ts'
-import type { PeerId, Tab } from '../core/types.ts'
+import { checkOptions, type Endpoint, within } from '../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 import type { PrivateRoutes } from './api.ts'
 import { PrivateChannels } from './channels.ts'
@@ -108,11 +107,11 @@ class Routes {
     return within('address', { timeoutMs, signal, closed, late }, usable)
   }
 
-  #receive(tab: Tab, bytes: Uint8Array): void {
+  #receive(tab: Endpoint, bytes: Uint8Array): void {
     const [from, frame] = [tab.id, tryDecodeRouteFrame(bytes)]
     if (frame === undefined) return this.#context.host.dropped('malformed')
     if (frame.kind === 'address') return this.#addressCame(from, frame.address)
-    if (frame.kind === 'status') return this.#user.runner.give({ ...frame, from })
+    if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
     // Our delivery hop may also use us as its entry hop. Then its own cells name a next hop.
     if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
       return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
@@ -122,11 +121,11 @@ class Routes {
   async #delivered(from: PeerId, { box }: Cell): Promise<void> {
     const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
     const { runner, loopId } = this.#user
-    if (isCover(envelope)) return runner.give({ kind: 'cell', from, content: 'cover' })
+    if (isCover(envelope)) return runner.dispatch({ kind: 'cell', from, content: 'cover' })
     const body = await this.#inbox.open(envelope)
     if (body?.kind === 'loop' && equalBytes(body.id, loopId))
-      return runner.give({ kind: 'cell', from, content: body.sentAtMs / this.#context.directory.tickMs })
-    runner.give({ kind: 'cell', from, content: 'envelope' })
+      return runner.dispatch({ kind: 'cell', from, content: body.sentAtMs / this.#context.directory.tickMs })
+    runner.dispatch({ kind: 'cell', from, content: 'envelope' })
     if (body !== undefined) await this.#inbox.receive(body, 'relay')
   }
 

@@ -4,7 +4,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lateError } from '../../protocol/core/base/late-errors.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
@@ -26,10 +26,7 @@ import {
   SenderMachine,
 } from '../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
-import type { Limits, Via } from '../core/api/types.ts'
-import { within } from '../core/features/within.ts'
-import { MachineRunner } from '../core/machine-runner.ts'
-import type { PeerId } from '../core/types.ts'
+import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 
@@ -72,16 +69,16 @@ export class RunningUser {
       isOnline: (hop) => directory.isFresh && !links.isInterrupted(hop),
     })
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), directory.time)
-    links.onGone = (hop) => this.runner.give({ kind: 'gone', hop })
+    links.onGone = (hop) => this.runner.dispatch({ kind: 'gone', hop })
     directory.onStored = (ids) => {
       for (const { mailed, resolve } of this.#messages)
         if (mailed.some((id) => ids.includes(id))) resolve?.('mailbox')
     }
     closed.addEventListener('abort', () => this.runner.stop())
-    this.runner.give({ kind: 'wake' })
+    this.runner.dispatch({ kind: 'wake' })
   }
 
-  async send(message: Pick<Item, 'kind' | 'id' | 'to' | 'data'>, limits: Limits): Promise<Via> {
+  async send(message: Pick<Item, 'kind' | 'id' | 'to' | 'data'>, limits: CallOptions): Promise<Via> {
     const { directory, closed } = this.#context
     const { timeoutMs = SEND_TICKS * directory.tickMs, signal } = limits
     if (this.#messages.size >= PRIVATE_OUTBOX_MAX)
@@ -93,7 +90,7 @@ export class RunningUser {
       return await within('send', { timeoutMs, signal, closed, late }, () => promise)
     } finally {
       this.#messages.delete(item)
-      this.runner.give({ kind: 'remove', item })
+      this.runner.dispatch({ kind: 'remove', item })
     }
   }
 
@@ -134,7 +131,7 @@ export class RunningUser {
   #add(parts: Omit<Item, 'mailed' | 'delivery'>, list: Set<Item>): Item {
     const item = { ...parts, mailed: [], delivery: () => this.#book.newest(parts.to).delivery }
     list.add(item)
-    this.runner.give({ kind: 'add', item })
+    this.runner.dispatch({ kind: 'add', item })
     return item
   }
 

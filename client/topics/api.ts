@@ -2,10 +2,10 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
-import type { ChannelOptions, Closable, Contact, Limits, On, SendOptions } from '../core/api/types.ts'
+import type { CallOptions, ChannelOptions, Closable, Contact, On, SendOptions } from '../core/index.ts'
 
 /** `timeoutMs` and `signal` limit the opening. Messages that fail the `schema` are not delivered and not passed on. */
-export interface TopicOptions<Message> extends ChannelOptions<Message>, Limits {
+export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
   /** Encrypts the messages. Another password is another topic. Without one, the edge and every subscriber can read them. */
   readonly password?: string
   /** Timing of the repair between subscribers. The defaults suit the internet. */

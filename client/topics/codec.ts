@@ -17,8 +17,7 @@ import {
   type Speaker,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import type { Contact, Schema } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
+import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from './compression.ts'
 
 /** A key is replaced this long before it expires. */

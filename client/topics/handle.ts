@@ -1,7 +1,7 @@
 // The `Topic` that one call of `openTopic` returns. Handles of one topic share its socket and links, and close separately.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { Listeners } from '../core/api/listeners.ts'
+import { Listeners } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicMessageInfo } from './api.ts'
 
 /** Messages that wait for the first listener. Above this, the oldest is dropped, and the topic emits `missed`. */

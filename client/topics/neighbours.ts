@@ -10,15 +10,14 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
-import type { Waypost } from '../core/api/types.ts'
-import type { Tab } from '../core/types.ts'
+import type { Endpoint, Waypost } from '../core/index.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
   /** Differs for each topic of the client. */
   readonly name: string
   readonly closed: AbortSignal
-  give(input: GossipInput): void
+  dispatch(input: GossipInput): void
   askForGroups(): void
   dropped(reason: string): void
 }
@@ -29,7 +28,7 @@ const COMPRESS_FROM_BYTES = 512
 
 export class Neighbours {
   readonly #ports: NeighbourPorts
-  readonly #tabs = new Map<string, Tab>()
+  readonly #tabs = new Map<string, Endpoint>()
   #overlay: Overlay | undefined
   /** Empty on an open edge. It changes with the edge's secret, and the overlay changes with it. */
   #edgeKey = ''
@@ -115,7 +114,7 @@ export class Neighbours {
   }
 
   #join(): Promise<Overlay> {
-    const { waypost, name, give, dropped } = this.#ports
+    const { waypost, name, dispatch, dropped } = this.#ports
     this.#joinedKey = this.#edgeKey
     return joinOverlay(waypost, name + (this.#edgeKey && `/${this.#edgeKey}`), {
       neighbour: (tab, isNeighbour) => this.#use(tab, isNeighbour),
@@ -126,23 +125,25 @@ export class Neighbours {
         const frames = decodeFrames(bytes)
         if (frames === undefined) return dropped('malformed')
         this.#updateCarrier()
-        give({ kind: 'frames', from, frames })
+        dispatch({ kind: 'frames', from, frames })
       },
     })
   }
 
-  #use(tab: Tab, isUsed: boolean): void {
+  #use(tab: Endpoint, isUsed: boolean): void {
     const neighbour = tab.connectionId
     if (isUsed) this.#tabs.set(neighbour, tab)
     else this.#tabs.delete(neighbour)
     this.#updateCarrier()
-    this.#ports.give(isUsed ? { kind: 'linked', neighbour, peer: tab.id } : { kind: 'unlinked', neighbour })
+    this.#ports.dispatch(
+      isUsed ? { kind: 'linked', neighbour, peer: tab.id } : { kind: 'unlinked', neighbour },
+    )
   }
 
   #updateCarrier(): void {
     if (this.#overlay === undefined || this.#overlay.isCarrier === this.#isCarrier) return
     this.#isCarrier = this.#overlay.isCarrier
-    this.#ports.give({ kind: 'carrier', isCarrier: this.#isCarrier })
+    this.#ports.dispatch({ kind: 'carrier', isCarrier: this.#isCarrier })
   }
 
   #regroupLater(): void {

@@ -7,9 +7,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE } from '../../protocol/topics/limits.ts'
-import type { SendOptions } from '../core/api/types.ts'
-import { nowMs, setAlarm } from '../core/machine-runner.ts'
-import { checkChoice, checkOptions } from '../core/options.ts'
+import { checkChoice, checkOptions, nowMs, type SendOptions, setAlarm } from '../core/index.ts'
 import { type TopicCodec, tooLarge } from './codec.ts'
 
 export interface PublisherPorts {
@@ -19,7 +17,7 @@ export interface PublisherPorts {
   readonly closed: AbortSignal
   edgeTime(): Promise<number>
   compressFromBytes(): number
-  give(input: GossipInput): void
+  dispatch(input: GossipInput): void
 }
 
 export class Publisher {
@@ -45,7 +43,7 @@ export class Publisher {
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { codec, edgeTime, compressFromBytes, give } = this.#ports
+    const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
     const answer = Promise.withResolvers<void>()
     let id: string | undefined
     const abort = () => answer.reject(new WaypostError('aborted', 'send: aborted', { cause: signal?.reason }))
@@ -62,7 +60,7 @@ export class Publisher {
       id = signed.message.id
       this.#answers.set(id, answer)
       if (reliable) this.#chain.push(id)
-      give({ kind: 'publish', ...signed })
+      dispatch({ kind: 'publish', ...signed })
     }
     this.#signed = this.#signed.then(publish).catch(answer.reject)
     await answer.promise.finally(() => {
@@ -71,7 +69,7 @@ export class Publisher {
       this.#pending.delete(answer)
       if (id === undefined || !this.#answers.delete(id)) return
       this.#unchain(id)
-      give({ kind: 'cancel', id })
+      dispatch({ kind: 'cancel', id })
     })
   }
 

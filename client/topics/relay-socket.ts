@@ -4,11 +4,14 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { CLOSE_CODE_BASE, FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
-import type { EdgeDirectory } from '../core/edge/edge-access.ts'
-import type { EdgeSocket } from '../core/edge/edge-socket.ts'
-import { SocketRunner } from '../core/edge/socket-runner.ts'
-import { nowMs, wallClockMs } from '../core/machine-runner.ts'
-import { roomErrorOf } from '../core/room/room-error.ts'
+import {
+  type EdgeDirectory,
+  type EdgeSocket,
+  nowMs,
+  roomErrorOf,
+  SocketRunner,
+  wallClockMs,
+} from '../core/index.ts'
 
 export interface RelayListener {
   received(frames: readonly TopicFrame[]): void
@@ -43,8 +46,8 @@ export class RelaySocket {
     this.#listener = listener
     this.#socket = new SocketRunner({
       pingMs: TOPIC_PING_MS,
-      sockets: (give) => {
-        this.#sockets = edges.keepRoomSocket(path, name, give)
+      sockets: (dispatch) => {
+        this.#sockets = edges.keepRoomSocket(path, name, dispatch)
         return this.#sockets
       },
       offer: (pass) => edges.joinOffer(pass),
@@ -55,7 +58,7 @@ export class RelaySocket {
     })
   }
 
-  readonly give: SocketRunner['give'] = (input) => this.#socket.give(input)
+  readonly dispatch: SocketRunner['dispatch'] = (input) => this.#socket.dispatch(input)
 
   /** Drops the frames while there is no socket. */
   send(frames: readonly TopicFrame[]): void {
@@ -73,7 +76,7 @@ export class RelaySocket {
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = setTimeout(resolve, TIME_WAIT_MS)
     this.#endTimeWait = resolve
-    this.give({ kind: 'renew' })
+    this.dispatch({ kind: 'renew' })
     await promise
     clearTimeout(timer)
   }
@@ -93,7 +96,7 @@ export class RelaySocket {
     // A relay refuses only before it closes. If the client never wrote to the socket, workerd 1.20261208.1
     // reports that close ten seconds late. Most subscribers only listen, so the refusal counts as the close.
     if (this.#socket.isAccepted && bytes[0] === FRAME.refusal)
-      return this.give({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + (bytes[1] ?? 0) })
+      return this.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + (bytes[1] ?? 0) })
     const frames = decodeFrames(bytes, 'relay')
     if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
     if (frames) this.#listener.received(frames)

@@ -7,10 +7,14 @@ import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import { type Check, type GossipEffect, type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
-import type { SendOptions, Waypost } from '../core/api/types.ts'
-import type { FeatureHost } from '../core/features/feature-host.ts'
-import { hostOf } from '../core/features/feature-registry.ts'
-import { MachineRunner, nowMs } from '../core/machine-runner.ts'
+import {
+  type FeatureHost,
+  hostOf,
+  MachineRunner,
+  nowMs,
+  type SendOptions,
+  type Waypost,
+} from '../core/index.ts'
 import type { Topic, TopicOptions } from './api.ts'
 import { type Checked, TopicCodec } from './codec.ts'
 import { closedError, type SharedTopic, TopicHandle } from './handle.ts'
@@ -53,9 +57,9 @@ export class Subscription implements SharedTopic {
     const target = { name, tag: cipher.tag }
     this.relay = new RelaySocket(host.edges, target, {
       received: (frames) => this.#fromRelay(frames),
-      answered: (pingedAtMs) => this.#runner.give({ kind: 'pong', pingedAtMs }),
+      answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       lost: () => {
-        this.#runner.give({ kind: 'relayLost' })
+        this.#runner.dispatch({ kind: 'relayLost' })
         this.#setState('reconnecting')
       },
       ended: (error) => this.end(error),
@@ -67,7 +71,7 @@ export class Subscription implements SharedTopic {
       waypost,
       name: `topics/${cipher.tag}/${name}`,
       closed: this.closed,
-      give: (input) => this.#runner.give(input),
+      dispatch: (input) => this.#runner.dispatch(input),
       askForGroups: () => this.relay.send([{ kind: 'wantGroups' }]),
       dropped: host.dropped,
     })
@@ -80,9 +84,9 @@ export class Subscription implements SharedTopic {
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () => this.#neighbours.compressFromBytes,
-      give: (input) => this.#runner.give(input),
+      dispatch: (input) => this.#runner.dispatch(input),
     })
-    this.relay.give({ kind: 'start' })
+    this.relay.dispatch({ kind: 'start' })
   }
 
   /** `error` is undefined if the application closed the topic or the client. */
@@ -98,8 +102,8 @@ export class Subscription implements SharedTopic {
 
   /** The client has switched to another edge. */
   moved(): void {
-    this.#runner.give({ kind: 'moved' })
-    this.relay.give({ kind: 'moved' })
+    this.#runner.dispatch({ kind: 'moved' })
+    this.relay.dispatch({ kind: 'moved' })
   }
 
   open(): Topic {
@@ -123,7 +127,7 @@ export class Subscription implements SharedTopic {
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {
-    this.#runner.give({ kind: 'frames', from: RELAY, frames })
+    this.#runner.dispatch({ kind: 'frames', from: RELAY, frames })
     for (const frame of frames) {
       this.#neighbours.fromRelay(frame)
       if (frame.kind === 'welcome') this.#codec.trust(frame.edgeKey)
@@ -163,7 +167,7 @@ export class Subscription implements SharedTopic {
       case 'drop':
         return this.#host.dropped(effect.reason)
       case 'reconnect':
-        return this.relay.give({ kind: 'renew' })
+        return this.relay.dispatch({ kind: 'renew' })
     }
   }
 
@@ -177,7 +181,7 @@ export class Subscription implements SharedTopic {
       // The body does not decode, or the schema threw. The machine counts that as a dropped message.
       checked = { verdict: 'invalid' }
     }
-    this.#runner.give({ kind: 'checked', check, ...checked })
+    this.#runner.dispatch({ kind: 'checked', check, ...checked })
   }
 
   #setState(state: 'joined' | 'reconnecting'): void {

@@ -2,7 +2,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { connect, type Waypost } from '../../client/index.ts'
 import { quorumOf } from '../../protocol/agreement/ledger.ts'
 import { LocalEdge } from '../support/local-edge.ts'

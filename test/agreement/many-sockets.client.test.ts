@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { edgeConnection } from '../../client/agreement/edge-connection.ts'
 import type { SocketRunner } from '../../client/core/edge/socket-runner.ts'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
@@ -38,7 +38,7 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
         lost: () => seen.lost++,
         ended: () => seen.lost++,
       })
-      socket.give({ kind: 'start' })
+      socket.dispatch({ kind: 'start' })
       sockets.push(socket)
     }
     await expect.poll(() => seen.welcomes, { ...SLOWLY, interval: 10 }).toBe(sockets.length)

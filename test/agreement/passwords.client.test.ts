@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
-import { accessOf } from '../../client/core/features/room-access.ts'
+import { accessOf } from '../../client/core/host/room-access.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 

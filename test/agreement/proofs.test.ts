@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { Proposals } from '../../client/agreement/proposals.ts'
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { checkMessage, encodeProof, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'

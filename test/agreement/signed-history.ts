@@ -2,7 +2,7 @@
 
 import { decisionOf } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { signBallot, signersOf, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'

@@ -153,7 +153,7 @@ it('average: peers that a coordinator keeps waiting form a group of their own', 
   for (let atMs = 0; atMs < 60_000; atMs += 500)
     sim.world.after(atMs, () => {
       for (const { runner } of sim.all.slice(1))
-        runner.give({ kind: 'frame', from: 'a', frame: { kind: 'wait', tag: 'a' } })
+        runner.dispatch({ kind: 'frame', from: 'a', frame: { kind: 'wait', tag: 'a' } })
     })
   const outcomes = sim.round(() => filled(1), sim.all.slice(1))
   expect(sizes(outcomes)).toEqual([2, 2])

@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
-import type { PeerId } from '../../client/core/types.ts'
+import type { PeerId } from '../../client/core/base/types.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { encodeFrame } from '../../protocol/compute/frames.ts'
 import { Writer } from '../../protocol/core/base/bytes.ts'

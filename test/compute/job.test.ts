@@ -1,7 +1,7 @@
 // The job machine with simulated workers, which are slow, silent, broken or malicious.
 
 import { expect, it } from 'vitest'
-import { MachineRunner } from '../../client/core/machine-runner.ts'
+import { MachineRunner } from '../../client/core/base/machine-runner.ts'
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { Job, type JobEffect } from '../../protocol/compute/tasks/machine.ts'
 import { World } from '../sim/simulator.ts'
@@ -26,7 +26,8 @@ function run(
   const work = (from: string, index: number) => {
     assigned.set(from, (assigned.get(from) ?? 0) + 1)
     const outcome = peers[from]!(index)
-    const say = (frame: Frame<'result' | 'heartbeat'>) => () => runner.give({ kind: 'frame', from, frame })
+    const say = (frame: Frame<'result' | 'heartbeat'>) => () =>
+      runner.dispatch({ kind: 'frame', from, frame })
     if (outcome === 'stalls')
       for (let ms = 0; ms < 100_000; ms += 2_000) world.after(ms, say({ kind: 'heartbeat' }))
     if (outcome === 'silent' || outcome === 'stalls') return
@@ -50,7 +51,7 @@ function run(
     setAlarm: (atMs, ring) => world.at(atMs, ring),
   })
   const present = (names: string[]) =>
-    runner.give({ kind: 'peers', workers: new Map(names.map((name) => [name, 1])) })
+    runner.dispatch({ kind: 'peers', workers: new Map(names.map((name) => [name, 1])) })
   present(Object.keys(peers))
   world.after(200, () => present(Object.keys(peers).filter((name) => name !== leaves)))
   const ms = world.runsUntil('ended', () => end !== undefined, 90_000, 10)

@@ -2,7 +2,7 @@
 // wait for their sender's uplink. Computing takes no time.
 
 import { hash } from 'node:crypto'
-import { MachineRunner } from '../../client/core/machine-runner.ts'
+import { MachineRunner } from '../../client/core/base/machine-runner.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
 import type {
   AveragingEffect,
@@ -80,8 +80,8 @@ export class AveragingWorld {
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)
     const node: Node = { name, runner, outcomes: [], uplinkFreeAtMs: 0, sentBytes: 0 }
     for (const other of this.all) {
-      other.runner.give({ kind: 'peer', peer: name, isPresent: true })
-      runner.give({ kind: 'peer', peer: other.name, isPresent: true })
+      other.runner.dispatch({ kind: 'peer', peer: name, isPresent: true })
+      runner.dispatch({ kind: 'peer', peer: other.name, isPresent: true })
     }
     this.nodes.set(name, node)
     return node
@@ -92,13 +92,13 @@ export class AveragingWorld {
     runner.stop()
     this.nodes.delete(name)
     this.world.after(noticedMs, () => {
-      for (const other of this.all) other.runner.give({ kind: 'peer', peer: name, isPresent: false })
+      for (const other of this.all) other.runner.dispatch({ kind: 'peer', peer: name, isPresent: false })
     })
   }
 
   average(node: Node, vector: ArrayLike<number>, done?: Node['done']): void {
     node.done = done
-    node.runner.give({
+    node.runner.dispatch({
       kind: 'average',
       tag: TAG,
       vector: Float32Array.from(vector),
@@ -122,7 +122,8 @@ export class AveragingWorld {
 
   #perform(node: Node, effect: AveragingEffect): void {
     if (effect.kind === 'send') this.#send(node, effect.to, effect.frame)
-    if (effect.kind === 'hash') node.runner.give({ ...effect, kind: 'hashed', hash: hashOf(effect.vector) })
+    if (effect.kind === 'hash')
+      node.runner.dispatch({ ...effect, kind: 'hashed', hash: hashOf(effect.vector) })
     if (effect.kind === 'reject') node.done?.(undefined)
     if (effect.kind !== 'resolve') return
     const outcome = { ...effect.report, vector: effect.vector }
@@ -132,7 +133,7 @@ export class AveragingWorld {
 
   #send(node: Node, to: string, original: AveragingFrame): void {
     const { name: from } = node
-    if (to === from) return node.runner.give({ kind: 'frame', from, frame: original })
+    if (to === from) return node.runner.dispatch({ kind: 'frame', from, frame: original })
     const frame = node.tamper ? node.tamper(original, to) : original
     if (frame === undefined) return
     const bytes = encodeFrame(frame)
@@ -148,7 +149,7 @@ export class AveragingWorld {
       this.world.after(this.#latency(from, to), () =>
         this.nodes
           .get(to)
-          ?.runner.give({ kind: 'frame', from, frame: tryDecodeFrame(bytes) as AveragingFrame }),
+          ?.runner.dispatch({ kind: 'frame', from, frame: tryDecodeFrame(bytes) as AveragingFrame }),
       )
     })
   }

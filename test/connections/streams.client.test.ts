@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../client/connections/index.ts'
-import { clientOf } from '../../client/core/waypost.ts'
+import { clientOf } from '../../client/core/client.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -2,8 +2,8 @@
 // monotonic time stops is the same as a date that is set forward.
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { watchNetwork } from '../../client/core/edge/network-change.ts'
-import { leaseClockMs, nowMs, setAlarm, setLeaseAlarm } from '../../client/core/machine-runner.ts'
+import { leaseClockMs, nowMs, setAlarm, setLeaseAlarm } from '../../client/core/base/clock.ts'
+import { watchNetwork } from '../../client/core/base/page-events.ts'
 
 const HOUR_MS = 3_600_000
 const shiftDate = (ms: number) => vi.setSystemTime(Date.now() + ms)

@@ -1,7 +1,7 @@
 // Answers each message of a peer with the same bytes.
 
-import type { Waypost } from '../../client/core/api/types.ts'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import type { Waypost } from '../../client/core/api.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 
 export function openEcho(waypost: Waypost): void {
   const host = hostOf(waypost, 'echo')

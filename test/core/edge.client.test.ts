@@ -3,12 +3,11 @@
 
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { nowMs } from '../../client/core/base/clock.ts'
 import { Edge } from '../../client/core/edge/edge.ts'
-import { newIdentity } from '../../client/core/identity/identity.ts'
-import { KeptPasses } from '../../client/core/identity/kept-passes.ts'
+import { newIdentity, openSuite } from '../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
-import { nowMs } from '../../client/core/machine-runner.ts'
+import { PassStore } from '../../client/core/identity/pass-store.ts'
 import { makeChallenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../protocol/core/admission/layout.ts'
@@ -24,7 +23,7 @@ const { identity } = await newIdentity(suite)
 const keys = await edgeKeys(hash, random(32))
 
 const edgeAt = (url: string, storage = memoryStorage()) =>
-  new Edge(new URL(url), { network: 'demo', identity, suite, storage, passes: new KeptPasses(storage) })
+  new Edge(new URL(url), { network: 'demo', identity, suite, storage, passes: new PassStore(storage) })
 
 const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
   mintPass(hash, keys, 'demo', { subject, capabilities: 1, expiresAtMs })

@@ -1,7 +1,7 @@
 // Errors of background work have no caller, so they appear in the client's report.
 
 import { expect, it } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
 

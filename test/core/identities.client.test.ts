@@ -3,8 +3,8 @@
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { identitiesIn, openKept } from '../../client/core/identity/identity-manager.ts'
-import type { KeptIdentity } from '../../client/index.ts'
+import { identitiesIn, openPersistentIdentity } from '../../client/core/identity/identity-manager.ts'
+import type { PersistentIdentity } from '../../client/index.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { as, create, directory, here, kill, program, url } from './identity-directory.ts'
@@ -25,7 +25,7 @@ describe('identity', () => {
 
   it('identities: are separate for each name, and unnamed clients have ids of their own', async () => {
     const names = ['alice', 'Alice', 'al.ice', 'al:ice~@', 'alice-2', 'alice-2-3']
-    const made: KeptIdentity[] = []
+    const made: PersistentIdentity[] = []
     for (const name of names) made.push(await create(name))
     const [one, other] = [await openClient(url), await openClient(url)]
     expect(new Set([...made.map(({ id }) => id), one.id, other.id]).size).toBe(names.length + 2)
@@ -38,7 +38,7 @@ describe('identity', () => {
   it('identity: only this user can read its folder and files', async () => {
     const home = join(directory, 'made', 'here')
     chmodSync(directory, 0o755)
-    const { storage, release } = await openKept({ name: 'alice', directory: home })
+    const { storage, release } = await openPersistentIdentity({ name: 'alice', directory: home })
     await storage.commit(new Map([['ticket', new Uint8Array(9)]]))
     expect(statSync(home).mode & 0o777).toBe(0o700)
     for (const file of readdirSync(home)) expect(statSync(join(home, file)).mode & 0o777).toBe(0o600)
@@ -54,13 +54,13 @@ describe('identity', () => {
 
   it('identity: forget() deletes it with all its stored data', async () => {
     const { id } = await create('alice')
-    const opened = await openKept({ name: 'alice', directory })
+    const opened = await openPersistentIdentity({ name: 'alice', directory })
     await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
     await opened.storage.lock('a lock')
     await here().forget('alice')
     expect(readdirSync(directory)).toEqual([])
     await opened.release()
-    const next = await openKept({ name: 'alice', directory })
+    const next = await openPersistentIdentity({ name: 'alice', directory })
     expect(next.identity.id).not.toBe(id)
     expect(await next.storage.get('ticket')).toBeUndefined()
     await next.release()
@@ -74,7 +74,7 @@ describe('identity', () => {
   it('identity: fails with the cause if its folder cannot be written', async () => {
     writeFileSync(join(directory, 'a-file'), '')
     const inFile = { name: 'alice', directory: join(directory, 'a-file', 'under') }
-    const error = await openKept(inFile).catch((problem: unknown) => problem)
+    const error = await openPersistentIdentity(inFile).catch((problem: unknown) => problem)
     expect(error).toMatchObject({ code: 'storage-failed', cause: { code: 'ENOTDIR' } })
     mkdirSync(join(directory, 'bob.sqlite'))
     expect(await codeOf(openClient(url, as('bob')))).toBe('storage-failed')
@@ -100,13 +100,13 @@ describe('several processes', () => {
 
   it('process: releases its locks when it is killed', async () => {
     const { child, says } =
-      program(`const { openKept } = await import('./client/core/identity/identity-manager.ts')
-      const { storage } = await openKept({ name: 'alice', directory })
+      program(`const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
+      const { storage } = await openPersistentIdentity({ name: 'alice', directory })
       await storage.lock('tab')
       say('locked')
       setInterval(() => {}, 1_000)`)
     await expect.poll(() => says(), SLOWLY).toEqual(['locked'])
-    const { storage, release } = await openKept({ name: 'alice', directory })
+    const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     let isHeld = false
     const locking = storage.lock('tab').then(() => {
       isHeld = true
@@ -175,13 +175,13 @@ describe('backup', () => {
   })
 
   it('backup: restores an identity, without the data that its device stored', async () => {
-    const opened = await openKept({ name: 'alice', directory })
+    const opened = await openPersistentIdentity({ name: 'alice', directory })
     await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
     await opened.release()
     const backup = await here().export('alice', 'p')
     await here().forget('alice')
     await here().import('alice', backup, 'p')
-    const again = await openKept({ name: 'alice', directory })
+    const again = await openPersistentIdentity({ name: 'alice', directory })
     expect(again.identity.id).toBe(opened.identity.id)
     expect(await again.storage.list('')).toEqual([])
     await again.release()

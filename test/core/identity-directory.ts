@@ -7,8 +7,8 @@ import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach } from 'vitest'
-import { identitiesIn, openKept } from '../../client/core/identity/identity-manager.ts'
-import type { KeptIdentity } from '../../client/index.ts'
+import { identitiesIn, openPersistentIdentity } from '../../client/core/identity/identity-manager.ts'
+import type { PersistentIdentity } from '../../client/index.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../scripts/paths.ts'
 
@@ -42,8 +42,12 @@ afterEach(async () => {
 export const here = () => identitiesIn(directory)
 
 /** Creates an identity in the directory, as connect() does. */
-export async function create(name: string, passphrase?: string): Promise<KeptIdentity> {
-  const { identity, release } = await openKept({ name, directory, ...(passphrase && { passphrase }) })
+export async function create(name: string, passphrase?: string): Promise<PersistentIdentity> {
+  const { identity, release } = await openPersistentIdentity({
+    name,
+    directory,
+    ...(passphrase && { passphrase }),
+  })
   await release()
   return { name, id: identity.id, locked: passphrase !== undefined }
 }

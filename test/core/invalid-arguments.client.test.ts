@@ -2,7 +2,7 @@
 
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
-import { Listeners } from '../../client/core/api/listeners.ts'
+import { Listeners } from '../../client/core/base/listeners.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { connect } from '../../client/index.ts'
 

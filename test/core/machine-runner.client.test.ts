@@ -1,7 +1,7 @@
 // The timers that a machine runner sets. On a busy page, timers cost more than the machines.
 
 import { describe, expect, it } from 'vitest'
-import { MachineRunner } from '../../client/core/machine-runner.ts'
+import { MachineRunner } from '../../client/core/base/machine-runner.ts'
 
 /** A machine that wants to wake some time after its last input. */
 class Patient {
@@ -42,7 +42,7 @@ describe('machine runner', () => {
   it('machine runner: sets no new timer for each input that delays the wake, and still wakes in time', () => {
     const { clock, machine, host, passes } = hosted(500)
     for (let i = 0; i < 1_000; i++) {
-      host.give({ kind: 'heard' })
+      host.dispatch({ kind: 'heard' })
       passes(1)
     }
     expect(clock.set).toBeLessThanOrEqual(3)
@@ -56,12 +56,12 @@ describe('machine runner', () => {
 
   it('machine runner: has no timer after stop(), or if its machine is idle', () => {
     const { clock, machine, host } = hosted(500)
-    host.give({ kind: 'heard' })
+    host.dispatch({ kind: 'heard' })
     expect(clock.alarms.size).toBe(1)
     machine.wakeAtMs = undefined
-    host.give({ kind: 'wake' })
+    host.dispatch({ kind: 'wake' })
     expect(clock.alarms.size).toBe(0)
-    host.give({ kind: 'heard' })
+    host.dispatch({ kind: 'heard' })
     host.stop()
     expect(clock.alarms.size).toBe(0)
   })

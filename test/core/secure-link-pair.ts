@@ -1,9 +1,8 @@
 // Both ends of an encrypted link. The test carries their messages, without a room and without a
 // link machine.
 
-import { openSuite } from '../../client/core/crypto-suite.ts'
-import { type Identity, newIdentity } from '../../client/core/identity/identity.ts'
-import { bothEnds, type Path } from '../../client/core/link/path.ts'
+import { bothEnds, type Path } from '../../client/core/base/path.ts'
+import { type Identity, newIdentity, openSuite } from '../../client/core/identity/identity.ts'
 import { SecureLink } from '../../client/core/link/secure-link.ts'
 
 export interface End {

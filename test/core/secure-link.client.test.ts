@@ -1,7 +1,7 @@
 // The encryption of a link, as a page uses it: floods, false peers, and the deletion of old keys.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import type { Path } from '../../client/core/link/path.ts'
+import type { Path } from '../../client/core/base/path.ts'
 import { OPENING_BYTES_MAX, OPENING_OVERHEAD_BYTES } from '../../protocol/core/session/key-exchange/limits.ts'
 import { EpochKeys } from '../../protocol/core/session/records/epoch.ts'
 import { OLD_EPOCH_MS } from '../../protocol/core/session/records/receiver.ts'

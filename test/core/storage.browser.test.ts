@@ -12,14 +12,14 @@ import { KEPT_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
 declare global {
   var storages: Pick<
     typeof import('../../client/core/identity/identity-manager.ts'),
-    'openKept' | 'identitiesIn'
+    'openPersistentIdentity' | 'identitiesIn'
   > &
     typeof import('./storage-suite.ts')
   var opened: import('./storage-suite.ts').Opened
 }
 
 const SOURCE = `
-export { openKept, identitiesIn } from './client/core/identity/identity-manager.ts'
+export { openPersistentIdentity, identitiesIn } from './client/core/identity/identity-manager.ts'
 export { bytesOf, KEPT_CHECKS, STORAGE_CHECKS } from './test/core/storage-suite.ts'`
 const DATABASE = 'waypost identity alice'
 
@@ -47,7 +47,7 @@ async function page(beside?: Page): Promise<Page> {
 
 const opens = (page: Page) =>
   page.evaluate(async () => {
-    globalThis.opened = await storages.openKept('alice')
+    globalThis.opened = await storages.openPersistentIdentity('alice')
   })
 
 /** Commits a value of this length for each seed. Returns 'done' or the code of the error. */
@@ -73,7 +73,7 @@ describe('storage in IndexedDB', () => {
     const tab = await page()
     await tab.evaluate(async (name) => {
       const host = {
-        open: (name: string) => storages.openKept(name),
+        open: (name: string) => storages.openPersistentIdentity(name),
         forget: (name: string) => storages.identitiesIn().forget(name),
       }
       await { ...storages.STORAGE_CHECKS, ...storages.KEPT_CHECKS }[name]?.(host)

@@ -4,9 +4,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, it } from 'vitest'
-import { openSuite } from '../../client/core/crypto-suite.ts'
-import { newIdentity } from '../../client/core/identity/identity.ts'
-import { openKept } from '../../client/core/identity/identity-manager.ts'
+import { newIdentity, openSuite } from '../../client/core/identity/identity.ts'
+import { openPersistentIdentity } from '../../client/core/identity/identity-manager.ts'
 import { storageBelow } from '../../client/core/identity/storage.ts'
 import { codeOf } from '../support/clients.ts'
 import { create, directory, here } from './identity-directory.ts'
@@ -18,7 +17,7 @@ describe('storage in memory', () => {
   it.each(Object.entries(STORAGE_CHECKS))('%s', (_, check) => check(host))
 })
 
-const open = (name = 'alice') => openKept({ name, directory })
+const open = (name = 'alice') => openPersistentIdentity({ name, directory })
 const path = () => `${directory}/alice.sqlite`
 
 /** Changes the database as another program could. */

@@ -3,7 +3,7 @@
 // power cut.
 
 import { describe, expect, it } from 'vitest'
-import { openKept } from '../../client/core/identity/identity-manager.ts'
+import { openPersistentIdentity } from '../../client/core/identity/identity-manager.ts'
 import { create, directory, kill, program } from './identity-directory.ts'
 import { bytesOf } from './storage-suite.ts'
 
@@ -11,9 +11,9 @@ import { bytesOf } from './storage-suite.ts'
 const ROUNDS = Number(process.env.KILLS ?? 8)
 
 describe('process that is killed while it commits', () => {
-  const source = `const { openKept } = await import('./client/core/identity/identity-manager.ts')
+  const source = `const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
     const { bytesOf } = await import('./test/core/storage-suite.ts')
-    const { storage } = await openKept({ name: 'alice', directory })
+    const { storage } = await openPersistentIdentity({ name: 'alice', directory })
     const known = await storage.get('number')
     for (let number = known === undefined ? 1 : Number(new TextDecoder().decode(known)) + 1; ; number++) {
       const changes = new Map([['number', new TextEncoder().encode(String(number))]])
@@ -26,7 +26,7 @@ describe('process that is killed while it commits', () => {
 
   /** Checks that all entries are of one commit, and returns its number. */
   async function check(): Promise<number> {
-    const { storage, release } = await openKept({ name: 'alice', directory })
+    const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     const found = new Map(await storage.list(''))
     await release()
     if (found.size === 0) return 0

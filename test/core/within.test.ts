@@ -1,8 +1,8 @@
 // The limits that features put on their calls, in virtual time.
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { type CallLimits, within } from '../../client/core/features/within.ts'
-import { nowMs } from '../../client/core/machine-runner.ts'
+import { nowMs } from '../../client/core/base/clock.ts'
+import { type CallLimits, within } from '../../client/core/base/within.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 
 beforeEach(() => void vi.useFakeTimers())

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { Edge } from '../../client/core/edge/edge.ts'
-import { ownEdges } from '../../client/core/edge/edge-access.ts'
+import { ownEdges } from '../../client/core/host/edge-directory.ts'
 import { announcementOf } from '../../client/dht/announcement.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'

@@ -1,6 +1,6 @@
 // A peer that provides content, and answers requests for its blocks with any bytes that a test chooses.
 
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
 import { encodeBlockHead, WantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from './clients.ts'

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type * as Y from 'yjs'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import {

@@ -1,7 +1,7 @@
 // What the tests of documents with a real edge share.
 
 import { expect } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { linkAccess } from '../../client/documents/document-access.ts'
 import { type DocumentLink, parseLink } from '../../client/documents/document-link.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'

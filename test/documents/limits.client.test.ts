@@ -1,7 +1,7 @@
 // The expiry of idle documents on an open edge, and the ids that name documents.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { parseLink } from '../../client/documents/document-link.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

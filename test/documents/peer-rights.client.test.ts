@@ -2,7 +2,7 @@
 // through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'

@@ -1,8 +1,8 @@
 // Documents at a closed edge whose token endpoint fails or refuses, and calls that must settle in time.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
-import { clientOf } from '../../client/core/waypost.ts'
+import { clientOf } from '../../client/core/client.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'

@@ -1,7 +1,7 @@
 // Mail from malicious mailboxes and peers. Messages arrive at most once and unchanged, retries are rare, and memory is limited.
 
 import { afterEach, describe, expect, it } from 'vitest'
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailState } from '../../client/mail/state.ts'
 import type { Changes } from '../../client/mail/storage.ts'

@@ -1,7 +1,7 @@
 // A malicious edge that gives senders false answers: to requests for prekeys, and to messages for a mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import {
   HEAD_BYTES,
   joinBundle,

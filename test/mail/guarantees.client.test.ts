@@ -2,7 +2,7 @@
 // lock without noticing, and an edge that refuses prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

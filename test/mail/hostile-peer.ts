@@ -1,6 +1,6 @@
 // A malicious peer. It seals any content with the functions of the protocol.
 
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'

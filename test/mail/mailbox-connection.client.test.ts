@@ -2,9 +2,9 @@
 // device gets the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { openSuite } from '../../client/core/crypto-suite.ts'
-import { type EdgeAccess, edgeDirectory } from '../../client/core/edge/edge-access.ts'
 import { Edges } from '../../client/core/edge/edges.ts'
+import { type EdgeAccess, edgeDirectory } from '../../client/core/host/edge-directory.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailboxConnection } from '../../client/mail/mailbox-connection.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -23,7 +23,7 @@ afterAll(() => edge.stop())
 
 const homes: Home[] = []
 afterEach(() => {
-  for (const ownerSocket of homes.splice(0)) ownerSocket.host.give({ kind: 'close' })
+  for (const ownerSocket of homes.splice(0)) ownerSocket.host.dispatch({ kind: 'close' })
 })
 
 class Home {
@@ -47,7 +47,7 @@ class Home {
       ended: (reason) => tell(`ended ${reason}`),
     })
     homes.push(this)
-    this.host.give({ kind: 'start' })
+    this.host.dispatch({ kind: 'start' })
   }
 }
 
@@ -85,7 +85,7 @@ describe('mailbox client with a real edge', () => {
     await expect.poll(() => ownerSocket.envelopes.length).toBe(3)
     expect(ownerSocket.envelopes.map(({ envelope }) => envelope)).toEqual(envelopes)
     for (const { id } of ownerSocket.envelopes.slice(0, 2))
-      ownerSocket.host.give({ kind: 'ack', ids: [id.slice()] })
+      ownerSocket.host.dispatch({ kind: 'ack', ids: [id.slice()] })
     expect(ownerSocket.host.status).toEqual({ state: 'joined', envelopes: 1, bytes: 4_096 })
     const another = new Home(owner)
     await expect.poll(() => another.envelopes.length, { timeout: 20_000 }).toBe(1)

@@ -7,8 +7,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import makeDnsSocket from 'multicast-dns'
 import { expect, it, onTestFinished } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
-import type { Tab } from '../../client/core/types.ts'
+import type { Endpoint } from '../../client/core/base/types.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { Waypost } from '../../client/index.ts'
 import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
@@ -177,7 +177,7 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const owner = {
     accepts: () => true,
     isFound: () => true,
-    introduced: (tab: Tab) => host.links.connect(tab),
+    introduced: (tab: Endpoint) => host.links.connect(tab),
   }
   const key = new GroupKey('default', name)
   const introductions = new Introductions(

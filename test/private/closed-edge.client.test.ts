@@ -1,7 +1,7 @@
 // Private routes on a closed edge, with real encryption.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { requestEdge } from '../../client/private/directory.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
 import { createToken } from '../../client/token.ts'

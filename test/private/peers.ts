@@ -1,6 +1,6 @@
 // Users and hops of private routes in this process, on a real edge.
 
-import { openSuite } from '../../client/core/crypto-suite.ts'
+import { openSuite } from '../../client/core/identity/identity.ts'
 import { type ConnectOptions, connect, type Waypost } from '../../client/index.ts'
 import {
   openPrivateRoutes,

@@ -3,7 +3,7 @@
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { IDENTITY_HINTS } from '../../client/core/identity/identity-error.ts'
+import { IDENTITY_HINTS } from '../../client/core/identity/identity-manager.ts'
 import { HINTS } from '../../protocol/core/base/errors.ts'
 import { LATE_HINTS } from '../../protocol/core/base/late-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
@@ -56,8 +56,8 @@ describe('documents', () => {
     expect(missing).toEqual([])
   })
 
-  it('client/core/features/README.md: shows a feature that the tests run', () => {
-    const [, example] = read('client/core/features/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
+  it('client/core/README.md: shows a feature that the tests run', () => {
+    const [, example] = read('client/core/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
     const tested = read('test/core/echo-feature.ts').replaceAll('../../client/', '../')
     expect(example).toBe(tested)
   })

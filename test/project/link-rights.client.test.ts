@@ -1,7 +1,7 @@
 // Some features serve linked peers what the edge serves too. On a closed edge, they must ignore a peer that lacks the right for it.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 
 const SOURCES = {
-  waypost: 'client/core/api/types.ts',
+  waypost: 'client/core/api.ts',
   'waypost/react': ['client/react/index.ts', 'client/react-documents/index.ts'],
   'waypost/documents': 'client/documents/api.ts',
   'waypost/topics': 'client/topics/api.ts',

@@ -2,7 +2,7 @@
 // ordered channels, an unordered one, and a certificate at each end. It opens at one end before the
 // other.
 
-import { bothEnds } from '../../client/core/link/path.ts'
+import { bothEnds } from '../../client/core/base/path.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import type { Client } from './client-host.ts'
 import { type DirectEnd, KeyedLink } from './encrypted-link.ts'

@@ -2,7 +2,7 @@
 // without the negotiation. The link machine, the handshakes and the encryption are the client's own
 // code.
 
-import { bothEnds, type Path } from '../../client/core/link/path.ts'
+import { bothEnds, type Path } from '../../client/core/base/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'

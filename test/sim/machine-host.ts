@@ -1,4 +1,4 @@
-// Runs a machine in virtual time, as client/core/machine-runner.ts runs it in a page. Throws if a
+// Runs a machine in virtual time, as client/core/base/machine-runner.ts runs it in a page. Throws if a
 // machine wakes again and again at the same time.
 
 import type { Machine } from '../../protocol/core/base/machine-interface.ts'

@@ -1,7 +1,7 @@
 // Virtual time for the client's own machine runner, so that the code of a page runs unchanged in
 // the simulation. Reports an error if a machine wakes again and again at the same time.
 
-import type { Time } from '../../client/core/machine-runner.ts'
+import type { Time } from '../../client/core/base/clock.ts'
 import type { World } from './simulator.ts'
 
 const WAKES_AT_ONCE_MAX = 100

@@ -1,7 +1,7 @@
 // Topics on a closed edge, with honest clients and with an attacker who writes frames by hand.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/token.ts'
 import { TopicCodec } from '../../client/topics/codec.ts'
 import { RelaySocket } from '../../client/topics/relay-socket.ts'
@@ -33,7 +33,7 @@ async function attacker(name: string, access: Access) {
     { received: (got) => frames.push(...got), lost: () => state.losses++, ended: () => {} },
   )
   onTestFinished(() => socket.close())
-  socket.give({ kind: 'start' })
+  socket.dispatch({ kind: 'start' })
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
   const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(
@@ -85,7 +85,7 @@ it('forged message: the relay closes the socket, and passes nothing on', async (
 it('relay socket: reconnects at a refusal, and does not wait for the close', async () => {
   const { socket, frames, state } = await attacker(newRoom(), {})
   const bytes = encode({ kind: 'refusal', code: 'edge-busy', refusedType: 0, retryAfterMs: 0 })
-  socket.give({ kind: 'socketMessage', socket: 1, bytes })
+  socket.dispatch({ kind: 'socketMessage', socket: 1, bytes })
   expect(state.losses).toBe(1)
   await expect.poll(() => frames.filter(({ kind }) => kind === 'welcome').length).toBeGreaterThan(1)
 })
@@ -118,7 +118,7 @@ it('closed edge: a tag cannot turn an allowed topic into another one', async () 
     { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
   )
   onTestFinished(() => socket.close())
-  socket.give({ kind: 'start' })
+  socket.dispatch({ kind: 'start' })
   await expect.poll(() => seen[0]).toBeDefined()
   expect(seen).toEqual(['refused'])
 })

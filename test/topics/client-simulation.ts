@@ -1,7 +1,7 @@
 // Topics in the simulation of whole clients (test/sim/clients). Subscribers come, go and publish while faults strike. Each of them must get
 // every message once, or be told that it may have missed some.
 
-import type { Waypost } from '../../client/core/api/types.ts'
+import type { Waypost } from '../../client/core/api.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { type Call, type Client, NEVER } from '../sim/clients/application.ts'

@@ -1,8 +1,8 @@
 // The mesh of a topic is a second route to its messages. On a closed edge, it must admit only subscribers that the edge has admitted.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { hostOf } from '../../client/core/features/feature-registry.ts'
-import type { FeatureStatus } from '../../client/core/types.ts'
+import type { FeatureStatus } from '../../client/core/base/types.ts'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/token.ts'
 import { openTopic } from '../../client/topics/index.ts'

@@ -7,7 +7,7 @@
 // An edge that lies about the time could pass off expired records as valid. So only an edge that the application named is asked, and it is
 // believed only up to CORRECTION_MAX_MS.
 
-import { nowMs, wallClockMs, watchClock } from '../machine-runner.ts'
+import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edges } from './edges.ts'
 
 /** A device within this distance of the edge is right. The edge states its time in whole seconds, and its answer takes time to arrive. */

@@ -14,7 +14,7 @@ import {
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { loadPersistently } from '../lazy-code.ts'
+import { loadPersistently } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -36,7 +36,7 @@ export interface EdgeSocketOptions {
   readonly path: string
   /** Set for sockets that join this room. */
   readonly room?: string
-  readonly give: (input: EdgeSocketInput) => void
+  readonly dispatch: (input: EdgeSocketInput) => void
 }
 
 const NORMAL = 1000
@@ -86,7 +86,7 @@ export class EdgeSocket {
 
   /** `offered` are the subprotocols, which hold the hello and the pass. */
   open(socket: number, offered: string[]): void {
-    const { path, give } = this.#options
+    const { path, dispatch } = this.#options
     const url = this.edge.address(path)
     url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
     const closed = ({ code, reason }: { code: number; reason: string }) => {
@@ -104,7 +104,7 @@ export class EdgeSocket {
       )
         this.edge.rejections.set(this.#work, this.#closeError)
       this.#isSilent &&= code === ABNORMAL
-      give({ kind: 'socketClosed', socket, code, reason })
+      dispatch({ kind: 'socketClosed', socket, code, reason })
     }
     this.#isSilent = true
     try {
@@ -120,8 +120,8 @@ export class EdgeSocket {
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
       this.#isSilent = false
       if (typeof data !== 'string')
-        return give({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
-      give({ kind: 'socketText', socket, text: data })
+        return dispatch({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
+      dispatch({ kind: 'socketText', socket, text: data })
       if (data.startsWith(RENEW_LEASE) && this.#socket === opened) void this.#keepLease(data, closed)
     }
     this.#socket.onclose = closed
@@ -140,7 +140,7 @@ export class EdgeSocket {
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
     const code = await loadPersistently(
-      () => import('./lease-renewal.ts'),
+      () => import('./edge-fetch.ts'),
       () => signal.aborted,
     )
     code?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
@@ -176,7 +176,7 @@ export class EdgeSocket {
   /** Takes the next pass, which the edge gave on this socket. */
   renewed(pass: string): void {
     this.edge.renewed(pass)
-    this.#options.give({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
+    this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
   /** Opens no more sockets. */
@@ -193,7 +193,7 @@ export class EdgeSocket {
   }
 
   async #obtainPass(): Promise<void> {
-    const { edges, edge = edges.current, room, give } = this.#options
+    const { edges, edge = edges.current, room, dispatch } = this.#options
     this.#asking.abort()
     this.#asking = new AbortController()
     const { signal } = this.#asking
@@ -210,7 +210,7 @@ export class EdgeSocket {
       if (signal.aborted) return
       this.#admissionError = undefined
       this.#isAdmitting = false
-      give({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
+      dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
       if (signal.aborted) return
       this.#admissionError = error
@@ -220,7 +220,7 @@ export class EdgeSocket {
       const isFinal =
         error === rejection ||
         (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
-      give({ kind: 'noPass', forGood: isFinal })
+      dispatch({ kind: 'noPass', forGood: isFinal })
     }
   }
 

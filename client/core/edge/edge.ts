@@ -13,12 +13,12 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
+import { nowMs } from '../base/clock.ts'
+import { loadFailed } from '../base/lazy-code.ts'
 import type { Identity } from '../identity/identity.ts'
-import type { HeldPass, KeptPasses } from '../identity/kept-passes.ts'
+import type { HeldPass, PassStore } from '../identity/pass-store.ts'
 import type { Storage } from '../identity/storage.ts'
-import { nowMs } from '../machine-runner.ts'
 import type { EdgeInfo } from './edge-info.ts'
-import { loadFailed } from './load-failure.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -30,11 +30,11 @@ export interface EdgeClient {
   readonly suite: Suite
   readonly storage: Storage
   readonly tokens?: Tokens | undefined
-  readonly passes?: KeptPasses | undefined
+  readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. It ends all requests to edges. */
   readonly closed?: AbortSignal
   /** True if the identity is kept on this device, and with it what the edge says of other edges. */
-  readonly isKept?: boolean
+  readonly isPersistent?: boolean
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge continues it. */
   readonly traceparent?: (() => string | undefined) | undefined
 }

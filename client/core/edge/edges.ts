@@ -2,7 +2,7 @@
 // several. A client with one healthy edge has no code for others.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
-import type { EdgeStatus } from '../types.ts'
+import type { EdgeStatus } from '../base/types.ts'
 import { Edge, type EdgeClient } from './edge.ts'
 import type { Failover, SocketOutcome } from './failover.ts'
 
@@ -79,7 +79,7 @@ export class Edges {
         })
     if (this.failover !== undefined) return this.failover.heard(edge, news, isSilent)
     if (news === 'accepted') {
-      if (this.client.isKept) edge.ask().catch(() => {}) // Whoever needs the answer asks again.
+      if (this.client.isPersistent) edge.ask().catch(() => {}) // Whoever needs the answer asks again.
       return
     }
     void this.#load().then((failover) => {

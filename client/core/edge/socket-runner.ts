@@ -5,15 +5,16 @@ import {
   type SocketEnd,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
-import { MachineRunner, nowMs } from '../machine-runner.ts'
+import { nowMs } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import { watchNetwork } from '../base/page-events.ts'
 import type { EdgeSocket, EdgeSocketInput } from './edge-socket.ts'
-import { watchNetwork } from './network-change.ts'
 
 export interface SocketRunnerOptions {
   readonly pingMs: number
   /** Ends with `unreachable` if the edge accepts no socket within this time. */
   readonly firstWithinMs?: number
-  sockets(give: (input: EdgeSocketInput) => void): EdgeSocket
+  sockets(dispatch: (input: EdgeSocketInput) => void): EdgeSocket
   /** Called for each attempt to connect. Returns the subprotocols. */
   offer(pass: string): string[]
   /** Gets the messages of the newest socket. */
@@ -42,12 +43,12 @@ export class SocketRunner {
   readonly #sockets: EdgeSocket
   readonly #connection: ReconnectingSocket
   readonly #runner: MachineRunner<Input, never>
-  readonly #unwatch = watchNetwork(() => this.give({ kind: 'networkChanged' }))
+  readonly #unwatch = watchNetwork(() => this.dispatch({ kind: 'networkChanged' }))
   /** When each unanswered ping of the newest socket was sent. */
   #pingsAtMs: number[] = []
 
   constructor(options: SocketRunnerOptions) {
-    const sockets = options.sockets((input) => this.give(input))
+    const sockets = options.sockets((input) => this.dispatch(input))
     const connection = new ReconnectingSocket(Math.random, options.firstWithinMs ?? NEVER, {
       do: (effect) => {
         if (effect.kind === 'sendText') this.#pingsAtMs.push(nowMs())
@@ -88,8 +89,8 @@ export class SocketRunner {
     return this.#sockets.cause
   }
 
-  give(input: Input): void {
-    this.#runner.give(input)
+  dispatch(input: Input): void {
+    this.#runner.dispatch(input)
   }
 
   /** Call this in `received`, when a frame shows that the edge accepted the socket. The frame may bring the next pass. */
@@ -105,7 +106,7 @@ export class SocketRunner {
     const { socket } = this.#connection
     if (socket === undefined) return
     this.#sockets.perform({ kind: 'sendMessage', socket, message })
-    this.give({ kind: 'sent', bytes: message.length })
+    this.dispatch({ kind: 'sent', bytes: message.length })
   }
 
   close(): void {

@@ -11,7 +11,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type { ConnectOptions } from '../api/types.ts'
+import type { ConnectOptions } from '../api.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>
 

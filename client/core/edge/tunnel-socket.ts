@@ -3,8 +3,8 @@
 
 import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/edge/tunnel/events.ts'
 import { TUNNEL_POST_LENGTH_MAX, TUNNEL_POST_PERIOD_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
+import { watchPageHide } from '../base/page-events.ts'
 import type { EdgeAddress } from './edge-info.ts'
-import { watchPageHide } from './network-change.ts'
 
 const BROKEN = { code: 1006, reason: '' }
 const EVENT_PREFIX = 'data: '

@@ -2,6 +2,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -14,28 +15,99 @@ import {
   sealSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { FEATURE_KEY_LABEL } from '../../../protocol/core/identity/storage/labels.ts'
+import {
+  IDENTITY_NAME_LENGTH_MAX,
+  PASSPHRASE_LENGTH_MAX,
+} from '../../../protocol/core/identity/storage/limits.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/storage/root.ts'
-import type { Identities, KeptIdentity } from '../api/types.ts'
-import { openSuite } from '../crypto-suite.ts'
-import type { IdentityChoice } from '../types.ts'
+import type { Identities, PersistentIdentity } from '../api.ts'
+import { checkOptions } from '../base/options.ts'
+import type { IdentityChoice } from '../base/types.ts'
 import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
-import { type OpenIdentity, withSession } from './identity.ts'
-import { identityError } from './identity-error.ts'
+import { type OpenIdentity, openSuite, withSession } from './identity.ts'
 import { browserDevice } from './indexeddb.ts'
-import { KeptPasses } from './kept-passes.ts'
+import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
-import {
-  checkBackup,
-  checkChosen,
-  checkDirectory,
-  checkName,
-  checkPassphrase,
-  takeOption,
-} from './validation.ts'
+
+// Checks of what applications pass in about identities: misuse throws, and names the argument.
+
+interface ChosenIdentity {
+  readonly name: string
+  readonly passphrase: string | undefined
+  readonly directory: string | undefined
+}
+
+function checkChosen(what: string, choice: IdentityChoice): ChosenIdentity {
+  if (typeof choice === 'string') {
+    checkName(what, choice)
+    return { name: choice, passphrase: undefined, directory: undefined }
+  }
+  if (typeof choice !== 'object' || choice === null)
+    throw new TypeError(`${what} must be a name, or { name, passphrase?, directory? }`)
+  checkOptions(what, choice, ['name', 'passphrase', 'directory'])
+  const { name, passphrase, directory } = choice
+  checkName(`${what}: name`, name)
+  if (passphrase !== undefined) checkPassphrase(`${what}: passphrase`, passphrase)
+  checkDirectory(what, directory)
+  return { name, passphrase, directory }
+}
+
+function checkName(what: string, name: string): void {
+  if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
+  // The characters of a network's name are safe in a file name.
+  if (name.length > IDENTITY_NAME_LENGTH_MAX || !isNetworkName(name))
+    throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
+}
+
+function checkPassphrase(what: string, passphrase: string): void {
+  if (typeof passphrase !== 'string') throw new TypeError(`${what} must be a string`)
+  if (passphrase === '') throw new RangeError(`${what} must not be empty`)
+  if (passphrase.length > PASSPHRASE_LENGTH_MAX)
+    throw new RangeError(`${what} must have at most ${PASSPHRASE_LENGTH_MAX} characters`)
+}
+
+function checkBackup(what: string, backup: string): void {
+  if (typeof backup !== 'string') throw new TypeError(`${what} must be a string`)
+}
+
+function checkDirectory(what: string, directory: string | undefined): void {
+  if (directory === undefined) return
+  if (typeof directory !== 'string') throw new TypeError(`${what}: the directory must be a string`)
+  if (directory === '') throw new RangeError(`${what}: the directory must not be empty`)
+}
+
+/** Reads the only option of a call, which is a passphrase. */
+function takeOption<Name extends string>(
+  what: string,
+  option: Name,
+  options: { readonly [name in Name]?: string } | undefined,
+): string | undefined {
+  checkOptions(what, options, [option])
+  const passphrase = options?.[option]
+  if (passphrase !== undefined) checkPassphrase(`${what}: ${option}`, passphrase)
+  return passphrase
+}
+
+// Failures of identities that a device keeps, and what to do about each.
+
+export const IDENTITY_HINTS: Readonly<Record<IdentityErrorCode, string>> = {
+  'identity-unknown': 'See `identities.list()` for the names on this device.',
+  'identity-taken': 'Choose another name, or forget the old identity first.',
+  'identity-locked': 'Give the passphrase: `identity: { name, passphrase }`.',
+  'identity-damaged': 'Restore a backup with `identities.import`.',
+  'wrong-passphrase': 'Ask for the passphrase again.',
+  'backup-damaged': 'Copy the whole backup, and use a package of the same version.',
+}
+
+function identityError(code: IdentityErrorCode, problem: string): WaypostError {
+  return new WaypostError(code, problem, { hint: IDENTITY_HINTS[code] })
+}
 
 /** Opens an identity for connect(). Creates it if this name is new. */
-export async function openKept(chosen: IdentityChoice): Promise<OpenIdentity & { readonly suite: Suite }> {
+export async function openPersistentIdentity(
+  chosen: IdentityChoice,
+): Promise<OpenIdentity & { readonly suite: Suite }> {
   const { name, passphrase, directory } = checkChosen('connect: identity', chosen)
   const { device, keeping } = await deviceFor(directory)
   const { suite } = keeping
@@ -51,7 +123,7 @@ export async function openKept(chosen: IdentityChoice): Promise<OpenIdentity & {
     }
     const storage = await encryptedStorage(keeping, secrets.store, database)
     wipe(secrets)
-    return { suite, identity, storage, passes: new KeptPasses(storage), release: storage.close }
+    return { suite, identity, storage, passes: new PassStore(storage), release: storage.close }
   } catch (problem) {
     database.close()
     throw problem
@@ -67,7 +139,7 @@ export function identitiesIn(directory?: string): Identities {
   }
 }
 
-async function list(directory: string | undefined): Promise<readonly KeptIdentity[]> {
+async function list(directory: string | undefined): Promise<readonly PersistentIdentity[]> {
   const { device } = await deviceFor(directory)
   const names = [...(await device.names())].sort()
   const all = await Promise.all(names.map(async (name) => describe(name, await read(device, name))))
@@ -207,7 +279,10 @@ async function secretsOf(
   return secrets
 }
 
-function describe(name: string, stored: StoredIdentity | 'damaged' | undefined): KeptIdentity | undefined {
+function describe(
+  name: string,
+  stored: StoredIdentity | 'damaged' | undefined,
+): PersistentIdentity | undefined {
   if (stored === 'damaged') return { name, id: undefined, locked: false }
   return stored && { name, id: peerIdText(stored.id), locked: stored.locked }
 }

@@ -1,12 +1,30 @@
 // The identity of this client: its key, its peer id (a hash of the key), and the id of this connection.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { nativeSuite } from '../../../protocol/core/crypto/native-suite.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
-import type { KeptPasses } from './kept-passes.ts'
+import { memoryStorage } from './memory-storage.ts'
+import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
+
+// Chooses the cryptography of this page or process, once for all of its clients.
+
+let chosen: Promise<Suite> | undefined
+
+/** Resolves to the best implementation of each algorithm. Algorithms that the platform lacks are loaded as JavaScript. */
+export function openSuite(): Promise<Suite> {
+  // A page on plain http has no `crypto.subtle`.
+  const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
+  const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+  chosen ??= nativeSuite(subtle as Subtle, random).catch(async () =>
+    (await import('../../../protocol/core/crypto/suite-selector.ts')).chooseSuite({ subtle, random }),
+  )
+  return chosen
+}
 
 export interface Identity {
   readonly id: PeerId
@@ -28,7 +46,7 @@ export interface OpenIdentity {
   /** Lasts as long as the identity. */
   readonly storage: Storage
   /** Undefined if the identity is not kept on this device. */
-  readonly passes?: KeptPasses
+  readonly passes?: PassStore
   release(): Promise<void>
 }
 
@@ -37,26 +55,7 @@ export async function newIdentity(suite: Suite): Promise<OpenIdentity> {
   const seed = suite.random(SIZES.signatureSeed)
   const peer = await identityFromSeed(suite, seed)
   seed.fill(0)
-  return { identity: await withSession(suite, peer), storage: laterStorage(), release: async () => {} }
-}
-
-function laterStorage(): Storage {
-  let opened: Promise<Storage> | undefined
-  const open = () => {
-    opened ??= import('./memory-storage.ts').then(({ memoryStorage }) => memoryStorage())
-    return opened
-  }
-  return {
-    get: async (key) => (await open()).get(key),
-    list: async (folder, range) => (await open()).list(folder, range),
-    commit: async (changes) => {
-      // The caller may change its bytes while the code loads.
-      const copies = [...changes].map(([key, value]) => [key, value?.slice()] as const)
-      await (await open()).commit(new Map(copies))
-    },
-    lock: async (...args) => (await open()).lock(...args),
-    fence: async (...args) => (await open()).fence(...args),
-  }
+  return { identity: await withSession(suite, peer), storage: memoryStorage(), release: async () => {} }
 }
 
 export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {

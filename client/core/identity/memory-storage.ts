@@ -1,5 +1,4 @@
-// The storage of a client without a kept identity. It lasts as long as the client. Loaded when something is stored or read, which a page that
-// only chats never does.
+// The storage of a client without a kept identity. It lasts as long as the client.
 
 import type { Storage } from './storage.ts'
 
@@ -22,7 +21,7 @@ export function memoryStorage(): Storage {
     commit: async (changes) => {
       for (const [key, value] of changes) {
         if (value === undefined) values.delete(key)
-        else values.set(key, value)
+        else values.set(key, value.slice())
       }
     },
     lock: async (name) => {

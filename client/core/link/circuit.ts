@@ -5,11 +5,11 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/types.ts'
+import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
-import { type Relay, RelayPath } from '../room/room-connection.ts'
-import type { Tab } from '../types.ts'
 import type { Links } from './links.ts'
 import type { PeerLink } from './peer-link.ts'
+import { type Relay, RelayPath } from './relay-path.ts'
 
 /** Brings bytes to the other end, which gives them to its circuit. It may lose them. */
 export type Carry = (as: 'relay' | 'signal', bytes: Uint8Array) => void
@@ -25,7 +25,12 @@ export class Circuit implements Relay {
   readonly #path: RelayPath
   readonly #link: PeerLink
 
-  constructor({ id, connectionId }: Tab, carry: Carry, { network, identity }: ClientParts, links: Links) {
+  constructor(
+    { id, connectionId }: Endpoint,
+    carry: Carry,
+    { network, identity }: ClientParts,
+    links: Links,
+  ) {
     const member: KnownMember = {
       id,
       connectionId,
@@ -41,16 +46,16 @@ export class Circuit implements Relay {
     this.#links = links
     this.#carry = carry
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
-    const isHearsay = links.all.get(connectionId)?.isHearsay ?? true
+    const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     this.#link = links.arrived(this, member, false)
-    this.#link.isHearsay = isHearsay
+    this.#link.isUnverified = isUnverified
   }
 
   pathTo(): RelayPath {
     return this.#path
   }
 
-  give(input: RoomClientInput): void {
+  dispatch(input: RoomClientInput): void {
     if (input.kind === 'relay' || input.kind === 'signal') this.#carry(input.kind, input.payload)
   }
 

@@ -16,8 +16,8 @@ import {
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import type { KeyExchangeEffect, TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
+import type { Path } from '../base/path.ts'
 import type { LaterKeys, Task } from './later-keys.ts'
-import type { Path } from './path.ts'
 
 /** The keys that a handshake ended in. */
 export interface LiveSession {

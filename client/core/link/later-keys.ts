@@ -6,7 +6,7 @@ import type { Session } from '../../../protocol/core/session/handshake/session.t
 import type { TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
-import type { Path } from './path.ts'
+import type { Path } from '../base/path.ts'
 
 /** Answers the messages of a handshake, or of a session that gets another path. */
 export interface Task {

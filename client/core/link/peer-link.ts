@@ -3,6 +3,7 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { PathName } from '../../../protocol/core/base/path.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -17,17 +18,137 @@ import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/se
 import { DIRECT_WAITS_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import { type Handling, UNACKNOWLEDGED } from '../api/channel-owner.ts'
-import { type Alarm, MachineRunner, nowMs, setAlarm } from '../machine-runner.ts'
-import type { Relay, RelayPath } from '../room/room-connection.ts'
-import type { LinkStatus, LinkVia, PeerId, Tab } from '../types.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import type { Endpoint, LinkStatus, LinkVia, PeerId } from '../base/types.ts'
 import type { ConnectableLink, DirectConnections } from '../webrtc/direct-connections.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
-import { Deliveries, type DeliveryCounts } from './deliveries.ts'
+import type { Relay, RelayPath } from './relay-path.ts'
 import type { SecureLink, SecureLinkListener } from './secure-link.ts'
 
+// Messages that a link is delivering, each with the promise that its sender waits for.
+
+type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
+
+interface Delivery {
+  readonly resolve: (via: LinkVia) => void
+  readonly reject: (error: WaypostError) => void
+  readonly stopListening: () => void
+}
+
+export interface DeliveryCounts {
+  delivered: number
+  failed: number
+}
+
+class Deliveries {
+  readonly #counts: DeliveryCounts
+  readonly #open = new Map<number, Delivery>()
+  #lastToken = 0
+  #isClosing = false
+
+  constructor(counts: DeliveryCounts) {
+    this.#counts = counts
+  }
+
+  /** Calls `start` with the token of the message. Calls `cancel` if the signal fires before the message is delivered. */
+  begin(
+    signal: AbortSignal | undefined,
+    start: (token: number) => void,
+    cancel: (token: number) => void,
+  ): Promise<LinkVia> {
+    const token = ++this.#lastToken
+    return new Promise((resolve, reject) => {
+      const abort = () => {
+        this.#open.delete(token)
+        cancel(token)
+        reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
+      }
+      signal?.addEventListener('abort', abort, { once: true })
+      const stopListening = () => signal?.removeEventListener('abort', abort)
+      this.#open.set(token, { resolve, reject, stopListening })
+      start(token)
+    })
+  }
+
+  settle(token: number, outcome: DeliveryOutcome): void {
+    const isDelivered = typeof outcome === 'object'
+    if (isDelivered) this.#counts.delivered++
+    else if (!this.#isClosing) this.#counts.failed++
+    const delivery = this.#open.get(token)
+    if (delivery === undefined) return
+    this.#open.delete(token)
+    delivery.stopListening()
+    if (isDelivered) delivery.resolve(outcome.via)
+    else delivery.reject(this.#errorOf(outcome))
+  }
+
+  /** Messages that fail from now on fail because this client closes. */
+  close(): void {
+    this.#isClosing = true
+  }
+
+  #errorOf(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
+    if (outcome === 'timeout')
+      return new WaypostError(
+        'timeout',
+        'the peer did not acknowledge the message in time; it may still arrive',
+      )
+    if (outcome !== 'abandoned') return rejectionError(outcome)
+    if (this.#isClosing) return new WaypostError('closed', 'closed before the peer acknowledged')
+    return new WaypostError(
+      'peer-unreachable',
+      'the peer left before it acknowledged the message, which may or may not have arrived',
+    )
+  }
+}
+
+/** The error's `cause` is the receiver's reason. */
+function rejectionError(cause: Rejection): WaypostError {
+  switch (cause) {
+    case 'not-in-room':
+      return new WaypostError('peer-unreachable', 'the peer is not in the room with us', {
+        cause,
+        hint: 'It may just have left.',
+      })
+    case 'not-allowed':
+      return new WaypostError(
+        'not-allowed',
+        'the peer rejected the message, because we lack the right to send it',
+        { cause },
+      )
+    case 'invalid':
+      return lateError(
+        'declined',
+        "the peer rejected the message, because it does not match the channel's schema",
+        { cause },
+      )
+    case 'overloaded':
+      return lateError(
+        'declined',
+        'the peer rejected the message, because too many are already waiting for a listener there',
+        { cause },
+      )
+    case 'unwanted':
+      return lateError('declined', 'the peer rejected the message', { cause })
+  }
+}
+
+/** Reports the fate of a received message to whatever brought it. Only the first verdict counts. */
+export interface Handling {
+  /** The application will get the message, so the sender may be told. */
+  accept(): void
+  /** The application will not get the message, so the sender's call fails. */
+  refuse(reason: Rejection): void
+  /** The application has handled the message, so the sender may send more. This implies `accept`. */
+  finish(): void
+}
+
+/** For datagrams and frames, whose senders wait for no answer. */
+export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
+
 export interface PeerLinkOptions {
-  readonly tab: Tab
+  readonly tab: Endpoint
   /** True on exactly one side. It decides whose handshake and whose offer goes on if both start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
@@ -57,19 +178,19 @@ export interface LinkSendOptions {
   readonly signal?: AbortSignal
 }
 
-export class PeerLink implements Tab, ConnectableLink {
+export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
   /** True once the application is in a room with the tab. Otherwise only features use the link. */
   isMet = false
   /** Counts while the tab is in no room of the application. */
-  #accessOutside: Tab['access']
+  #accessOutside: Endpoint['access']
   /** The rights with which the tab left its last room of any kind. */
-  #lastAccess: Tab['access']
+  #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
   /** True while only circuits have named this tab. */
-  isHearsay = false
+  isUnverified = false
   /** The rooms that the tab is in, each with the path through it while there is one. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #link: LinkMachine
@@ -98,13 +219,13 @@ export class PeerLink implements Tab, ConnectableLink {
 
   // ---- where the tab is ---------------------------------------------------------------------------------------------
 
-  get access(): Tab['access'] {
+  get access(): Endpoint['access'] {
     const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
     return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutside
   }
 
   /** Like `access`, but hidden rooms count too, and it outlasts the room, as the links of features do. */
-  get featureAccess(): Tab['access'] {
+  get featureAccess(): Endpoint['access'] {
     const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
     return stated.findLast(Boolean) ?? this.#lastAccess
   }
@@ -149,7 +270,7 @@ export class PeerLink implements Tab, ConnectableLink {
     this.roomChanged()
   }
 
-  departed(room: Relay, { access }: Tab): void {
+  departed(room: Relay, { access }: Endpoint): void {
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
     if (path !== undefined) this.secure.removePath(path)
@@ -174,7 +295,7 @@ export class PeerLink implements Tab, ConnectableLink {
     }
     if (!isNew) return
     if (!this.#link.idle) this.secure.want()
-    this.#negotiation?.give({ kind: 'reachable' })
+    this.#negotiation?.dispatch({ kind: 'reachable' })
   }
 
   // ---- sending ------------------------------------------------------------------------------------------------------
@@ -189,14 +310,14 @@ export class PeerLink implements Tab, ConnectableLink {
     const deadlineMs = nowMs() + timeoutMs
     return this.#deliveries.begin(
       signal,
-      (token) => this.#runner.give({ kind: 'send', token, lane, data: bytes, deadlineMs, priority }),
-      (token) => this.#runner.give({ kind: 'cancel', token }),
+      (token) => this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, priority }),
+      (token) => this.#runner.dispatch({ kind: 'cancel', token }),
     )
   }
 
   sendDatagram(data: Uint8Array): void {
     this.datagramAtMs = nowMs()
-    if (this.isReachable) return this.#runner.give({ kind: 'datagram', data })
+    if (this.isReachable) return this.#runner.dispatch({ kind: 'datagram', data })
     if (this.#relay === undefined) return
     this.secure.want()
     if (this.#early.length === DATAGRAMS_HELD_MAX) this.#early.shift()
@@ -210,13 +331,13 @@ export class PeerLink implements Tab, ConnectableLink {
   }
 
   networkChanged(): void {
-    this.#negotiation?.give({ kind: 'networkChanged' })
-    this.#runner.give({ kind: 'wake' })
+    this.#negotiation?.dispatch({ kind: 'networkChanged' })
+    this.#runner.dispatch({ kind: 'wake' })
   }
 
   /** Gives up all messages that the tab has not acknowledged. */
   abandon(): void {
-    this.#runner.give({ kind: 'abandon' })
+    this.#runner.dispatch({ kind: 'abandon' })
   }
 
   close(): void {
@@ -277,10 +398,10 @@ export class PeerLink implements Tab, ConnectableLink {
         return this.secure.unanswered()
       case 'directSilent':
         // If our network is gone, the sockets of rooms are dead too, and have not noticed.
-        for (const room of this.#rooms.keys()) room.give({ kind: 'suspected' })
-        return this.#negotiation?.give({ kind: 'silent' })
+        for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
+        return this.#negotiation?.dispatch({ kind: 'silent' })
       case 'directHeard':
-        return this.#negotiation?.give({ kind: 'heard' })
+        return this.#negotiation?.dispatch({ kind: 'heard' })
       case 'drop':
         return this.dropped(effect.reason)
     }
@@ -288,14 +409,14 @@ export class PeerLink implements Tab, ConnectableLink {
 
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     const bytes = data.length // The closures must not keep the data.
-    const consumed = () => this.#runner.give({ kind: 'consumed', lane, bytes })
+    const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
     if (lane === 'streams' || lane === 'service')
       return this.#listener.receiveService(this, lane, data, consumed)
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
       if (state !== 'undecided') return
       state = 'decided'
-      this.#runner.give({ kind: 'verdict', ticket, rejection })
+      this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
     }
     const finish = (rejection?: Rejection) => {
       decide(rejection)
@@ -313,17 +434,17 @@ export class PeerLink implements Tab, ConnectableLink {
   #secureListener(): SecureLinkListener {
     return {
       frame: (path, bytes) => {
-        this.#runner.give({ kind: 'frame', path, bytes })
+        this.#runner.dispatch({ kind: 'frame', path, bytes })
         this.#relayWorks()
       },
       pathUp: (path) => {
-        if (path === 'relay') this.#runner.give({ kind: 'pathUp', path })
+        if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path })
         else if (this.#negotiation !== undefined)
-          this.#runner.give({ kind: 'pathUp', path, health: this.#negotiation.health })
+          this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
         this.#sendEarly()
         this.#relayWorks()
       },
-      pathDown: (path) => this.#runner.give({ kind: 'pathDown', path }),
+      pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
       dropped: (reason) => this.dropped(reason),
     }
   }
@@ -346,7 +467,7 @@ export class PeerLink implements Tab, ConnectableLink {
     this.#connectSoon?.cancel()
     this.#connectSoon = setAlarm(atMs, () => {
       this.#connectSoon = undefined
-      this.#negotiate((negotiation) => negotiation.give({ kind: 'connect' }))
+      this.#negotiate((negotiation) => negotiation.dispatch({ kind: 'connect' }))
     })
   }
 
@@ -357,7 +478,7 @@ export class PeerLink implements Tab, ConnectableLink {
 
   /** Messages take the relay from now on. */
   closeDirect(): void {
-    this.#negotiation?.give({ kind: 'close' })
+    this.#negotiation?.dispatch({ kind: 'close' })
   }
 
   signalled(payload: Uint8Array): void {
@@ -379,7 +500,7 @@ export class PeerLink implements Tab, ConnectableLink {
 
   signal(payload: Uint8Array): void {
     const [room] = [...this.#rooms].find(([, path]) => path !== undefined) ?? []
-    room?.give({ kind: 'signal', to: this.connectionId, payload })
+    room?.dispatch({ kind: 'signal', to: this.connectionId, payload })
   }
 
   dropped(reason: DropReason): void {

@@ -27,9 +27,10 @@ import type { OpenedRecord } from '../../../protocol/core/session/records/receiv
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { type Alarm, MachineRunner, REAL_TIME, type Time } from '../machine-runner.ts'
+import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import type { Path } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
-import type { Path } from './path.ts'
 
 export interface SecureLinkOptions extends HandshakeOptions {
   /** Of two handshakes that both sides start at once, ours goes on. True on exactly one side. */
@@ -99,7 +100,7 @@ export class SecureLink {
     this.#machine = new KeyExchangeMachine({ wins: options.wins })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#time)
     this.#tasks = new HandshakeTasks(options, this.#time.nowMs, (task, result) => {
-      this.#runner.give({ kind: 'result', task, result })
+      this.#runner.dispatch({ kind: 'result', task, result })
       this.#retryHeld()
     })
   }
@@ -108,7 +109,7 @@ export class SecureLink {
     const id = ++this.#lastPath
     const parts = { heard: new Set<ChannelName>(), writers: new Map<ChannelName, RecordWriter>() }
     this.#paths.set(path, { id, path, attached: undefined, open: false, inherited: false, ...parts })
-    this.#runner.give({ kind: 'pathUp', path: id, via: path.via })
+    this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via })
   }
 
   removePath(path: Path): void {
@@ -116,17 +117,17 @@ export class SecureLink {
     if (state === undefined) return
     this.#detach(state)
     this.#paths.delete(path)
-    this.#runner.give({ kind: 'pathDown', path: state.id })
+    this.#runner.dispatch({ kind: 'pathDown', path: state.id })
   }
 
   /** Makes a handshake, unless there are keys already. */
   want(): void {
-    this.#runner.give({ kind: 'wanted' })
+    this.#runner.dispatch({ kind: 'wanted' })
   }
 
   /** The peer has acknowledged nothing for long. */
   unanswered(): void {
-    this.#runner.give({ kind: 'unanswered' })
+    this.#runner.dispatch({ kind: 'unanswered' })
   }
 
   /** Encrypts a frame and sends it. Does nothing if no path of this kind is open. */
@@ -143,7 +144,7 @@ export class SecureLink {
     if (bytes[0] !== HANDSHAKE_MARK) return this.#receiveRecord(state, channel, bytes)
     const type = typeOf(bytes)
     if (type === undefined) return this.#listener.dropped('malformed')
-    this.#runner.give({ kind: 'message', path: state.id, type, bytes: bytes.slice() })
+    this.#runner.dispatch({ kind: 'message', path: state.id, type, bytes: bytes.slice() })
   }
 
   close(): void {
@@ -286,7 +287,7 @@ export class SecureLink {
       if (opened.kind === 'opened') return this.#opened(state, channel, attached.session, opened)
       this.#listener.dropped(opened.reason)
       const isLeftOver = state.inherited && !state.heard.has(channel)
-      if (from.ordered && !isLeftOver) this.#runner.give({ kind: 'broken', path: state.id })
+      if (from.ordered && !isLeftOver) this.#runner.dispatch({ kind: 'broken', path: state.id })
     })
   }
 
@@ -318,7 +319,7 @@ export class SecureLink {
   #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: OpenedRecord): void {
     const isFirst = state.heard.size === 0
     state.heard.add(channel)
-    if (isFirst) this.#runner.give({ kind: 'heard', session: session.id, path: state.id })
+    if (isFirst) this.#runner.dispatch({ kind: 'heard', session: session.id, path: state.id })
     if (type !== 'data') {
       const copy = body.slice()
       return this.#rekey(state, session, (rekeying) => rekeying.receive(type, copy, this.#time.nowMs()))

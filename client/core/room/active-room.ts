@@ -6,13 +6,13 @@ import type { Departure, KnownMember } from '../../../protocol/core/room/client/
 import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/types.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
-import type { RoomState } from '../api/types.ts'
-import { loadFailed } from '../edge/load-failure.ts'
-import { nowMs, setAlarm } from '../machine-runner.ts'
-import type { RoomStatus } from '../types.ts'
+import type { RoomState } from '../api.ts'
+import { nowMs, setAlarm } from '../base/clock.ts'
+import { loadFailed } from '../base/lazy-code.ts'
+import type { RoomStatus } from '../base/types.ts'
+import { roomErrorOf } from '../edge/socket-error.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
-import { RoomConnection, type RoomListener } from './room-connection.ts'
-import { roomErrorOf, wrongPasswordError } from './room-error.ts'
+import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
@@ -164,7 +164,7 @@ export class ActiveRoom {
   /** Stops reconnecting for the sake of last messages, because the edge would replace the socket of the later join with ours. */
   giveWay(): void {
     this.#isReplaced = true
-    if (this.connection.machine.state !== 'joined') this.connection.give({ kind: 'leave' })
+    if (this.connection.machine.state !== 'joined') this.connection.dispatch({ kind: 'leave' })
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
@@ -175,7 +175,7 @@ export class ActiveRoom {
     const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
     await Promise.race([Promise.all([sending, streams]), timeout])
     clearTimeout(timer)
-    this.connection.give({ kind: 'leave' })
+    this.connection.dispatch({ kind: 'leave' })
   }
 
   get status(): RoomStatus {

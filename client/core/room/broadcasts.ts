@@ -3,10 +3,10 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
 import type { BroadcastEffect } from '../../../protocol/core/group-encryption/types.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
-import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'
-import type { Tab } from '../types.ts'
 
 export interface BroadcastOwner {
   readonly parts: ClientParts
@@ -119,7 +119,7 @@ interface KeyReceiver extends Pick<BroadcastOwner, 'dropped'> {
 }
 
 /** Gives a member's message about broadcast keys to the room that it names. */
-export async function receiveKey(client: KeyReceiver, from: Tab, bytes: Uint8Array): Promise<void> {
+export async function receiveKey(client: KeyReceiver, from: Endpoint, bytes: Uint8Array): Promise<void> {
   const tag = roomOfService(bytes)
   for (const { delivery } of client.views.values()) {
     const broadcasts = await delivery.openBroadcasts()

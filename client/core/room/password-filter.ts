@@ -27,10 +27,9 @@ import {
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/types.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../machine-runner.ts'
+import { nowMs } from '../base/clock.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
-import type { RoomConnection, RoomListener } from './room-connection.ts'
-import { wrongPasswordError } from './room-error.ts'
+import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
 type Timer = ReturnType<typeof setTimeout>
 type Heard = Parameters<RoomListener['heard']>
@@ -69,7 +68,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
   if (connection.machine.state === 'ended') return
   connection.listener = new PasswordFilter(room, owner, key)
-  connection.give({ kind: 'describe', metadata: Uint8Array.of(PASSWORD_MARK) })
+  connection.dispatch({ kind: 'describe', metadata: Uint8Array.of(PASSWORD_MARK) })
   await connection.start()
 }
 
@@ -230,7 +229,7 @@ class PasswordFilter implements RoomListener {
   #send({ connectionId: to }: KnownMember, signal: number, bytes: Uint8Array): void {
     const { connection } = this.#room
     if (connection.machine.canReach(to))
-      connection.give({ kind: 'signal', to, payload: Uint8Array.of(signal, ...bytes) })
+      connection.dispatch({ kind: 'signal', to, payload: Uint8Array.of(signal, ...bytes) })
   }
 
   #accept(): void {

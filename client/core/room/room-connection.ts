@@ -2,9 +2,8 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { RoomClientMachine } from '../../../protocol/core/room/client/machine.ts'
-import type { Departure, KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type {
   BroadcastReport,
   EndReason,
@@ -12,14 +11,12 @@ import type {
   RoomClientInput,
 } from '../../../protocol/core/room/client/types.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
-import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
-import { bothEnds, type Path } from '../link/path.ts'
-import { MachineRunner } from '../machine-runner.ts'
+import { type Relay, RelayPath } from '../link/relay-path.ts'
 
 export interface RoomListener {
   /** The members that have proved the password. Undefined in a room without one. */
@@ -49,16 +46,10 @@ export interface RoomConnectionOptions {
   readonly dropsLostMembers?: boolean
 }
 
-/** The part of a room that a link uses. A circuit through a peer implements it too. */
-export interface Relay extends Pick<RoomConnection, 'name' | 'network' | 'sentHello' | 'pathTo' | 'give'> {
-  readonly machine: { readonly roster: Pick<Roster, 'access'> }
-  expect?(record: Promise<unknown>): void
-}
-
 /** Frames of the same turn share a message with these. */
 const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
 
-export class RoomConnection {
+export class RoomConnection implements Relay {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
@@ -80,7 +71,7 @@ export class RoomConnection {
     this.name = room
     this.network = options.network
     const path = `v1/rooms/${encodeURIComponent(room)}`
-    this.#socket = new EdgeSocket({ edges, path, room, give: (input) => this.give(input) })
+    this.#socket = new EdgeSocket({ edges, path, room, dispatch: (input) => this.dispatch(input) })
     this.#options = options
     this.listener = listener
     this.machine = new RoomClientMachine({
@@ -106,7 +97,7 @@ export class RoomConnection {
   /** Joins the room. Members of a small room get the hello with the join, and answer it at once. */
   async start(hello?: Promise<Hello>): Promise<void> {
     this.#hello = await hello?.catch(() => undefined) // It only saves a round trip. Without it, each link makes its own.
-    this.give({ kind: 'start' })
+    this.dispatch({ kind: 'start' })
   }
 
   /** The best explanation of why there is no socket. */
@@ -136,8 +127,8 @@ export class RoomConnection {
     this.#hello = undefined
   }
 
-  give(input: RoomClientInput): void {
-    this.#host.give(input)
+  dispatch(input: RoomClientInput): void {
+    this.#host.dispatch(input)
     if (COLLECTED.has(input.kind)) this.#collect()
   }
 
@@ -156,7 +147,7 @@ export class RoomConnection {
     this.#isCollecting = true
     void Promise.allSettled(this.#sealing).then(() => {
       this.#isCollecting = false
-      this.#host.give({ kind: 'endOfTurn' })
+      this.#host.dispatch({ kind: 'endOfTurn' })
     })
   }
 
@@ -209,50 +200,12 @@ export class RoomConnection {
   }
 }
 
-/** A path through a room, from this client's place in it to a member's. */
-export class RelayPath implements Path {
-  readonly via = 'relay'
-  readonly #room: Relay
-  readonly #to: string
-  readonly #ours: MemberAddress
-  readonly #theirs: MemberAddress
-
-  constructor(room: Relay, ours: MemberAddress, member: KnownMember) {
-    this.#room = room
-    this.#to = member.connectionId
-    this.#ours = ours
-    this.#theirs = { address: member.address, session: member.session }
-  }
-
-  /** True if both ends are where they were. If one has moved, another path is needed. */
-  isSameAs(path: RelayPath | undefined): boolean {
-    if (path === undefined) return false
-    return path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
-  }
-
-  binding(role: Role): Binding {
-    const { network, name: room } = this.#room
-    return { kind: 'relay', network, room, ...bothEnds(role, this.#ours, this.#theirs) }
-  }
-
-  get sentHello(): Hello | undefined {
-    return this.#room.sentHello
-  }
-
-  send(_channel: ChannelName, payload: Uint8Array): void {
-    this.#room.give({ kind: 'relay', to: this.#to, payload })
-  }
-
-  expect(record: Promise<unknown>): void {
-    this.#room.expect?.(record)
-  }
-
-  /** A room may lose and repeat what it relays. The link sends it again. */
-  giveUp(): void {}
-}
-
 function blockedError(retryAfterMs: number): WaypostError {
   const until = retryAfterMs === 0 ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
   const hint = 'An administrator of the edge can end it.'
   return new WaypostError('not-allowed', `the edge blocks this peer${until}`, { retryAfterMs, hint })
+}
+
+export function wrongPasswordError(room: string): WaypostError {
+  return new WaypostError('wrong-password', `the room '${room}' has another password`)
 }

@@ -26,12 +26,13 @@ import {
 } from '../../../protocol/core/room/delivery/outbox.ts'
 import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import { decodeMessage, type ReceivedMessage, UNACKNOWLEDGED } from '../api/channel-owner.ts'
-import type { Via } from '../api/types.ts'
-import { loadPersistently } from '../lazy-code.ts'
-import type { LinkSendOptions } from '../link/peer-link.ts'
-import { MachineRunner, nowMs, setAlarm } from '../machine-runner.ts'
-import type { Tab } from '../types.ts'
+import type { Via } from '../api.ts'
+import { nowMs, setAlarm } from '../base/clock.ts'
+import { loadPersistently } from '../base/lazy-code.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import type { Endpoint } from '../base/types.ts'
+import { decodeMessage, type ReceivedMessage } from '../channels/messages.ts'
+import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
 
@@ -99,7 +100,7 @@ export class RoomDelivery {
   readonly #numbers: () => RoomNumbers
   readonly #outbox: MachineRunner<OutboxInput, OutboxEffect>
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
-  readonly #members = new Map<string, Tab>()
+  readonly #members = new Map<string, Endpoint>()
   readonly #pending = new Map<number, PendingSend>()
   /** Everything that should arrive before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
@@ -126,8 +127,8 @@ export class RoomDelivery {
     const member = tab.connectionId
     this.#members.set(member, tab)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
-    this.#outbox.give({ kind: 'added', member })
-    if (tab.cameWhileAway) this.#inbox.give({ kind: 'cameWhileAway', member })
+    this.#outbox.dispatch({ kind: 'added', member })
+    if (tab.cameWhileAway) this.#inbox.dispatch({ kind: 'cameWhileAway', member })
   }
 
   /** We send the member nothing more. */
@@ -135,31 +136,31 @@ export class RoomDelivery {
     this.#members.delete(member)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
     // If the edge has thrown us out, the members depart before the room closes. That does not make the room empty.
-    if (this.#connection.machine.state === 'ended') this.#outbox.give({ kind: 'online', isOnline: false })
-    this.#outbox.give({ kind: 'removed', member, hasLeft })
+    if (this.#connection.machine.state === 'ended') this.#outbox.dispatch({ kind: 'online', isOnline: false })
+    this.#outbox.dispatch({ kind: 'removed', member, hasLeft })
   }
 
   /** We expect nothing more from the member. */
   forget(member: string, isBlocked: boolean): void {
-    this.#inbox.give({ kind: 'removed', member, isBlocked })
+    this.#inbox.dispatch({ kind: 'removed', member, isBlocked })
   }
 
   reachChanged(member: string, reach: Reach): void {
-    this.#outbox.give({ kind: 'linkOnly', member, isLinkOnly: reach === 'link' })
+    this.#outbox.dispatch({ kind: 'linkOnly', member, isLinkOnly: reach === 'link' })
   }
 
   returned(member: string): void {
-    this.#inbox.give({ kind: 'returned', member })
+    this.#inbox.dispatch({ kind: 'returned', member })
   }
 
   setOnline(isOnline: boolean): void {
-    this.#outbox.give({ kind: 'online', isOnline })
-    if (!isOnline) this.#inbox.give({ kind: 'interrupted', members: [...this.#members.keys()] })
+    this.#outbox.dispatch({ kind: 'online', isOnline })
+    if (!isOnline) this.#inbox.dispatch({ kind: 'interrupted', members: [...this.#members.keys()] })
   }
 
   report(report: BroadcastReport): void {
     if (report.kind === 'missedVisitor') this.#listener.missed()
-    else this.#outbox.give(report)
+    else this.#outbox.dispatch(report)
   }
 
   // ---- sending -------------------------------------------------------------------------------------------------------
@@ -170,7 +171,7 @@ export class RoomDelivery {
     const { token, stream, sending } = this.#begin(options)
     const giveUp = (error: WaypostError) => {
       this.#take(token)?.reject(error)
-      this.#outbox.give({ kind: 'cancel', token })
+      this.#outbox.dispatch({ kind: 'cancel', token })
     }
     const alarm = setAlarm(nowMs() + timeoutMs, () => {
       const cause = this.#connection.machine.state === 'joined' ? '' : ', because the room is reconnecting'
@@ -188,7 +189,7 @@ export class RoomDelivery {
         }),
       )
     signal?.addEventListener('abort', abort)
-    this.#outbox.give({ kind: 'sendAll', token, stream, data })
+    this.#outbox.dispatch({ kind: 'sendAll', token, stream, data })
     return this.#track(sending).finally(() => {
       alarm.cancel()
       signal?.removeEventListener('abort', abort)
@@ -198,7 +199,7 @@ export class RoomDelivery {
   /** Resolves when the member has the message. It keeps its place among our room-wide messages. */
   sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { token, stream, sending } = this.#begin(options)
-    this.#outbox.give({ kind: 'sendTo', member, token, stream, data })
+    this.#outbox.dispatch({ kind: 'sendTo', member, token, stream, data })
     return sending
   }
 
@@ -248,7 +249,7 @@ export class RoomDelivery {
       case 'sendStatus': {
         const { member } = effect
         const settled = (isDelivered: boolean) => () =>
-          this.#outbox.give({ kind: 'statusSettled', member, isDelivered })
+          this.#outbox.dispatch({ kind: 'statusSettled', member, isDelivered })
         return void this.#sendRepair(member, effect.status).then(settled(true), settled(false))
       }
       case 'settled':
@@ -261,7 +262,7 @@ export class RoomDelivery {
     // A copy of a room-wide message outlives the call, because another member may confirm it long before this one does.
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
     const options = (!isRoomWide && pending?.options) || { priority: PRIORITIES[stream] ?? 'normal' }
-    const settled = (outcome: LinkOutcome) => this.#outbox.give({ kind: 'linkSettled', message, outcome })
+    const settled = (outcome: LinkOutcome) => this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
     this.sendUnordered(member, bytes, options, 'control').then(
       (via) => {
         settled('delivered')
@@ -314,12 +315,12 @@ export class RoomDelivery {
     const { tab, position, size, handling } = message
     if (position === undefined) return this.#listener.deliver(message)
     const frameBytes = handling === UNACKNOWLEDGED ? size : undefined
-    this.#inbox.give({ kind: 'message', member: tab.connectionId, position, message, frameBytes })
+    this.#inbox.dispatch({ kind: 'message', member: tab.connectionId, position, message, frameBytes })
   }
 
-  receiveRepair(from: Tab, value: unknown): void {
+  receiveRepair(from: Endpoint, value: unknown): void {
     const member = from.connectionId
-    if (isRepairRequest(value)) return this.#outbox.give({ kind: 'requested', member, next: value[1] })
+    if (isRepairRequest(value)) return this.#outbox.dispatch({ kind: 'requested', member, next: value[1] })
     if (!isStatus(value)) return this.#client.dropped('malformed')
     const [kind, alias, streams] = value
     const decoded = streams.map(
@@ -332,10 +333,10 @@ export class RoomDelivery {
         }),
       ],
     )
-    const give = () => this.#inbox.give({ kind: 'status', member, status: [kind, alias, decoded] })
-    if (kind === 'status' || this.#broadcasts === undefined) return give()
+    const dispatch = () => this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
+    if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
     // An answer declares lost whatever we lack, so it must not overtake frames that are still being decrypted.
-    void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(give)
+    void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 
   receiveFrame(member: string, payload: Uint8Array): void {
@@ -343,7 +344,7 @@ export class RoomDelivery {
       void this.openBroadcasts().then((broadcasts) => broadcasts?.receive(member, payload))
   }
 
-  #decode(tab: Tab, bytes: Uint8Array): ReceivedMessage | undefined {
+  #decode(tab: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
     const message = decodeMessage(
       tab,
       bytes,
@@ -383,7 +384,7 @@ export class RoomDelivery {
         // A key that does not arrive makes the member ask for it, and for the messages that it could not read.
         sendToMember: (member, bytes) =>
           void this.sendUnordered(member, bytes, {}, 'service').catch(() => {}),
-        sendToRoom: (payload, token) => this.#connection.give({ kind: 'broadcast', token, payload }),
+        sendToRoom: (payload, token) => this.#connection.dispatch({ kind: 'broadcast', token, payload }),
         receive: (member, bytes) => {
           const from = links.all.get(member)
           const message = from && this.#decode(from, bytes)
@@ -391,7 +392,7 @@ export class RoomDelivery {
         },
         dropped: (member, reason) => {
           dropped(reason)
-          if (this.#members.has(member)) this.#inbox.give({ kind: 'frameLost', member })
+          if (this.#members.has(member)) this.#inbox.dispatch({ kind: 'frameLost', member })
         },
       }),
     )
@@ -408,7 +409,7 @@ export class RoomDelivery {
 
   stopReceiving(): void {
     this.#isReceiving = false
-    this.#inbox.give({ kind: 'close' })
+    this.#inbox.dispatch({ kind: 'close' })
     this.#inbox.stop()
     this.#client.formerRooms.keep(this.#connection.name, this.#numbers())
   }

@@ -7,7 +7,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Failure, StreamsEffect, StreamsInput } from '../../../protocol/core/streams/types.ts'
-import { MachineRunner } from '../machine-runner.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
 import { PeerStream, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
@@ -40,7 +40,7 @@ export class LinkStreams {
     this.#machine = new StreamsMachine({ instance: newInstance(), even })
     this.#host = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
-      give: (input) => this.#host.give(input),
+      dispatch: (input) => this.#host.dispatch(input),
       turn: listener.turn,
       isFull: (stream) => this.#machine.isFull(stream),
       isReachable: listener.isReachable,
@@ -64,16 +64,16 @@ export class LinkStreams {
       })
     }
     const stream = this.#keep(id, label)
-    this.#host.give({ kind: 'open', stream: id, label })
+    this.#host.dispatch({ kind: 'open', stream: id, label })
     return stream
   }
 
   message(message: Uint8Array): void {
-    this.#host.give({ kind: 'message', message })
+    this.#host.dispatch({ kind: 'message', message })
   }
 
   abandoned(): void {
-    this.#host.give({ kind: 'abandoned' })
+    this.#host.dispatch({ kind: 'abandoned' })
   }
 
   /** Ends the streams of a room. Resolves when the peer knows this, and has our earlier confirmations. */
@@ -104,7 +104,7 @@ export class LinkStreams {
 
   #send(token: number, message: Uint8Array): void {
     this.#lastSending = this.#listener.send(message).then(
-      () => this.#host.give({ kind: 'settled', token }),
+      () => this.#host.dispatch({ kind: 'settled', token }),
       () => {}, // The link has given up, and `abandoned` fails all streams at once.
     )
   }

@@ -5,17 +5,60 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { Queue } from '../../../protocol/core/base/queue.ts'
 import type { Share } from '../../../protocol/core/base/shares.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/types.ts'
-import type { Limits } from '../api/types.ts'
-import { type Alarm, nowMs, setAlarm } from '../machine-runner.ts'
-import { checkOptions } from '../options.ts'
-import type { WaypostStream } from '../types.ts'
-import { ByteQueue } from './byte-queue.ts'
+import type { CallOptions } from '../api.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { checkOptions } from '../base/options.ts'
+import type { WaypostStream } from '../base/types.ts'
+
+// Received bytes that were not read. Small pieces share an array, so that a stream of single bytes does not need thousands of them.
+
+const SMALL_BYTES = 1_024
+const SHARED_BYTES = 4_096
+
+class ByteQueue {
+  readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
+  /** The last piece while it can still grow: room for it, and how much of that is taken. */
+  #growing: { readonly room: Uint8Array<ArrayBuffer>; length: number } | undefined
+
+  get empty(): boolean {
+    return this.#pieces.length === 0 && this.#growing === undefined
+  }
+
+  push(bytes: Uint8Array<ArrayBuffer>): void {
+    if (bytes.length > SMALL_BYTES) {
+      this.#settle()
+      this.#pieces.push(bytes)
+      return
+    }
+    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) this.#settle()
+    this.#growing ??= { room: new Uint8Array(SHARED_BYTES), length: 0 }
+    this.#growing.room.set(bytes, this.#growing.length)
+    this.#growing.length += bytes.length
+  }
+
+  shift(): Uint8Array<ArrayBuffer> | undefined {
+    if (this.#pieces.length === 0) this.#settle()
+    return this.#pieces.shift()
+  }
+
+  clear(): void {
+    this.#pieces.clear()
+    this.#growing = undefined
+  }
+
+  #settle(): void {
+    if (this.#growing === undefined) return
+    this.#pieces.push(this.#growing.room.slice(0, this.#growing.length))
+    this.#growing = undefined
+  }
+}
 
 /** Written and not yet asked for: two messages, so that the next is there when one has left. */
 const WRITE_AHEAD_BYTES = 128 * 1024
@@ -24,7 +67,7 @@ export const TIMED_OUT = 2 ** 32 - 1
 const CODE_MAX = TIMED_OUT - 1
 
 export interface StreamPort {
-  give(input: StreamsInput): void
+  dispatch(input: StreamsInput): void
   isFull(stream: number): boolean
   progressAtMs(stream: number, expectsData: boolean): number
   isReachable(): boolean
@@ -111,7 +154,7 @@ export class PeerStream implements WaypostStream {
   }
 
   /** Applies the options of a call to the rest of the stream's life. */
-  limit({ timeoutMs, signal }: Limits): void {
+  limit({ timeoutMs, signal }: CallOptions): void {
     this.#timeoutMs = timeoutMs
     if (signal === undefined) return
     const abort = () =>
@@ -152,11 +195,11 @@ export class PeerStream implements WaypostStream {
 
   /** Promises the peer that the application will get the stream. */
   accept(): void {
-    this.#port.give({ kind: 'accept', stream: this.id })
+    this.#port.dispatch({ kind: 'accept', stream: this.id })
   }
 
   refuse(reason: StreamRefusal): void {
-    this.#port.give({ kind: 'refuse', stream: this.id, reason })
+    this.#port.dispatch({ kind: 'refuse', stream: this.id, reason })
     this.breakOff(lateError('declined', `the stream was refused by this side (${reason})`))
   }
 
@@ -168,8 +211,8 @@ export class PeerStream implements WaypostStream {
 
   /** Aborts both halves, and tells the peer. A half that has arrived completely stays readable, because the peer was told that we have it. */
   breakOff(error: WaypostError, code = 0): void {
-    this.#port.give({ kind: 'reset', stream: this.id, code })
-    this.#port.give({ kind: 'stop', stream: this.id, code })
+    this.#port.dispatch({ kind: 'reset', stream: this.id, code })
+    this.#port.dispatch({ kind: 'stop', stream: this.id, code })
     this.failed('both', error)
   }
 
@@ -238,7 +281,7 @@ export class PeerStream implements WaypostStream {
     this.#wanted = false
     const { length } = bytes // Before it is the reader's, who may give its buffer away.
     this.#reader.enqueue(bytes)
-    this.#port.give({ kind: 'read', stream: this.id, bytes: length })
+    this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
   }
 
   #closeIfRead(): void {
@@ -250,7 +293,7 @@ export class PeerStream implements WaypostStream {
   #cancel(code: number): void {
     this.#receiving = 'over'
     this.#received.clear()
-    this.#port.give({ kind: 'stop', stream: this.id, code })
+    this.#port.dispatch({ kind: 'stop', stream: this.id, code })
     this.#endIfOver()
   }
 
@@ -274,8 +317,8 @@ export class PeerStream implements WaypostStream {
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
     // The application may use its array again once this write resolved: by then all but the copied rest has left.
     const cut = Math.max(0, bytes.length - STREAM_PENDING_BYTES_MAX)
-    if (cut > 0) this.#port.give({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
-    this.#port.give({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
+    if (cut > 0) this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
+    this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
     if (this.#sending === 'over' || !this.#port.isFull(this.id)) return undefined
     return this.#wait('the peer took no more data')
   }
@@ -283,7 +326,7 @@ export class PeerStream implements WaypostStream {
   #close(): Promise<void> | undefined {
     if (this.#sending === 'over') return undefined
     const acknowledged = this.#wait('the peer did not take the rest of the data')
-    this.#port.give({ kind: 'end', stream: this.id })
+    this.#port.dispatch({ kind: 'end', stream: this.id })
     return acknowledged
   }
 
@@ -297,7 +340,7 @@ export class PeerStream implements WaypostStream {
   #abort(code: number): void {
     this.#sending = 'over'
     this.#waiting = undefined
-    this.#port.give({ kind: 'reset', stream: this.id, code })
+    this.#port.dispatch({ kind: 'reset', stream: this.id, code })
     this.#endIfOver()
   }
 

@@ -3,7 +3,7 @@
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import type { TurnStatus } from '../types.ts'
+import type { TurnStatus } from '../base/types.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
 import { OwnNetwork } from './own-network.ts'

@@ -2,8 +2,8 @@
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
-import type { Path } from '../link/path.ts'
-import type { Tab } from '../types.ts'
+import type { Path } from '../base/path.ts'
+import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
 
 /** Made alike on both sides, so that no channel needs announcing. Numbers are part of the protocol. */
@@ -26,7 +26,7 @@ export interface DirectPath extends Path {
 }
 
 export interface DirectPathListener {
-  readonly tab: Tab
+  readonly tab: Endpoint
   /** For the negotiation machine. */
   input(input: NegotiationInput): void
   received(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void

@@ -17,11 +17,11 @@ import {
   TURN_RENEW_AT,
   TURN_RENEW_SPREAD,
 } from '../../../protocol/core/edge/turn/limits.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../base/clock.ts'
+import { watchNetwork } from '../base/page-events.ts'
+import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
-import { watchNetwork } from '../edge/network-change.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../machine-runner.ts'
-import type { TurnStatus } from '../types.ts'
 
 export interface IceSource {
   readonly edges: Edges

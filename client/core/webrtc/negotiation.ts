@@ -11,15 +11,16 @@ import type {
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/codec.ts'
+import { nowMs } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import type { DirectStatus, Endpoint } from '../base/types.ts'
 import type { SecureLink } from '../link/secure-link.ts'
-import { MachineRunner, nowMs } from '../machine-runner.ts'
-import type { DirectStatus, Tab } from '../types.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { OwnNetwork } from './own-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
-export interface NegotiationLink extends Tab {
+export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
   readonly isMet: boolean
   /** Takes the direct path while it is open, and what comes on it. */
@@ -61,7 +62,7 @@ export class Negotiation {
       leads: !config.polite,
       signal: (payload) => link.signal(payload),
       isAttempting: () => this.#machine.state.kind === 'attempting',
-      skip: (reason) => this.give({ kind: 'skip', reason }),
+      skip: (reason) => this.dispatch({ kind: 'skip', reason }),
       turnServerChosen: () => this.#reconnect(),
     })
   }
@@ -112,19 +113,19 @@ export class Negotiation {
       case 'answer':
       case 'candidates':
       case 'decline':
-        return this.give({ kind: 'signal', frame })
+        return this.dispatch({ kind: 'signal', frame })
       default:
         return this.#link.dropped(frame === undefined ? 'malformed' : 'unexpected')
     }
   }
 
-  give(input: NegotiationInput): void {
+  dispatch(input: NegotiationInput): void {
     if (input.kind === 'networkChanged') this.#network.forget()
-    this.#runner.give(input)
+    this.#runner.dispatch(input)
   }
 
   close(): void {
-    this.#runner.give({ kind: 'close' })
+    this.#runner.dispatch({ kind: 'close' })
     this.#runner.stop()
   }
 
@@ -175,15 +176,15 @@ export class Negotiation {
   /** An ICE restart would keep the old pair of candidates if its priority is higher. The relay carries messages meanwhile. */
   #reconnect(): void {
     if (!this.#path?.usesTurn) return
-    this.give({ kind: 'close' })
-    this.give({ kind: 'connect' })
+    this.dispatch({ kind: 'close' })
+    this.dispatch({ kind: 'connect' })
   }
 
   #create(connection: number): void {
     try {
       this.#path = this.#connector.create(connection, this.#servers, {
         tab: this.#link,
-        input: (input) => this.#runner.give(input),
+        input: (input) => this.#runner.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
         skipIfHopeless: () => this.#profiles.skipIfHopeless(),
@@ -191,7 +192,7 @@ export class Negotiation {
       })
     } catch {
       // The browser refuses: too many connections in one page, or an ICE server that it does not like.
-      this.#runner.give({ kind: 'broken', connection })
+      this.#runner.dispatch({ kind: 'broken', connection })
     }
   }
 }

@@ -11,7 +11,7 @@ import {
   CONNECTIONS_MAX,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
-import { bothEnds } from '../link/path.ts'
+import { bothEnds } from '../base/path.ts'
 import { type Connector, DATA_CHANNELS, type DirectPath, type DirectPathListener } from './direct-path.ts'
 import { withCurrentRole } from './dtls-role.ts'
 import type { IceServers } from './ice-servers.ts'

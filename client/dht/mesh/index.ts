@@ -1,12 +1,11 @@
 // Adds the mesh to the DHT: peers answer each other's requests. Its code loads when the application first uses the DHT.
 
 import { openHolder } from '../../connections/index.ts'
-import type { Waypost } from '../../core/api/types.ts'
-import { hostOf } from '../../core/features/feature-registry.ts'
+import { hostOf, type Waypost } from '../../core/index.ts'
 import { extendDht } from '../index.ts'
 import type { MeshStatus } from './mesh.ts'
 
-declare module '../../core/types.ts' {
+declare module '../../core/index.ts' {
   interface FeatureStatus {
     /** Undefined before the application used the DHT. */
     readonly mesh?: MeshStatus

@@ -2,7 +2,7 @@
 // While no edge is available, it uses only the mesh.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { type PeerId, parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
@@ -24,10 +24,7 @@ import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
 import type { DhtAnswer, DhtQuestion } from '../../../protocol/dht/types.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
-import type { FeatureHost } from '../../core/features/feature-host.ts'
-import { perPeer } from '../../core/features/feature-registry.ts'
-import { MachineRunner } from '../../core/machine-runner.ts'
-import type { PeerId } from '../../core/types.ts'
+import { type FeatureHost, MachineRunner, perPeer } from '../../core/index.ts'
 import type { DhtSource } from '../index.ts'
 import { encodeHello, ownNode, type PlacedNode, tryDecodeHello } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
@@ -158,13 +155,13 @@ export class Mesh implements DhtSource {
     if (bytes[0] === MESH_HELLO) return void this.#greeted(peer, bytes)
     const neighbour = this.#neighbours.numberOf(peer)
     if (neighbour === undefined) return this.#host.dropped('unknown-peer')
-    this.#runner?.give({ kind: 'message', neighbour, bytes })
+    this.#runner?.dispatch({ kind: 'message', neighbour, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
     const neighbour = this.#neighbours.delete(peer)
     if (neighbour === undefined) return
-    this.#runner?.give({ kind: 'unlinked', neighbour })
+    this.#runner?.dispatch({ kind: 'unlinked', neighbour })
     this.#discovery?.unlinked(peer)
   }
 
@@ -190,7 +187,7 @@ export class Mesh implements DhtSource {
     if (hello.wantsAnswer) this.#greet(peer, false)
     this.#removeNeighbour(peer) // A second greeting means that the peer restarted, or has a new node id.
     const neighbour = this.#neighbours.add(peer)
-    this.#runner.give({ kind: 'linked', neighbour, node, roundTripMs: undefined })
+    this.#runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
     this.#discovery?.linked(peer, node)
   }
 
@@ -221,14 +218,14 @@ export class Mesh implements DhtSource {
     const lookup = ++this.#lastLookup
     const { promise, resolve, reject } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
-    this.#runner?.give(inputOf(lookup))
+    this.#runner?.dispatch(inputOf(lookup))
     const abort = () => reject(signal.reason)
     signal.addEventListener('abort', abort, { once: true })
     try {
       return await promise
     } finally {
       signal.removeEventListener('abort', abort)
-      if (this.#lookups.delete(lookup)) this.#runner?.give({ kind: 'cancel', lookup })
+      if (this.#lookups.delete(lookup)) this.#runner?.dispatch({ kind: 'cancel', lookup })
     }
   }
 
@@ -260,7 +257,7 @@ export class Mesh implements DhtSource {
   /** Ignores the RangeError that the machine throws above its limit. The record then has only the copies that were stored before. */
   #publish(given: 'record' | 'provided', key: Uint8Array, item: Checked): void {
     try {
-      this.#runner?.give({ kind: 'publish', given, key, item })
+      this.#runner?.dispatch({ kind: 'publish', given, key, item })
     } catch (error) {
       if (!(error instanceof RangeError)) throw error
     }
@@ -296,7 +293,7 @@ export class Mesh implements DhtSource {
 
   async #verify({ task, given, key, bytes }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
     const item = await checked(this.#host.suite, given, key, bytes, this.#host.clock.dateMs())
-    this.#runner?.give({ kind: 'verified', task, item })
+    this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }
 

@@ -5,8 +5,7 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { checkNode, eraOf, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/frame-types.ts'
 import { NODE_STAMP_BYTES, type NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import { solve } from '../../core/edge/proof-of-work.ts'
-import type { Storage } from '../../core/identity/storage.ts'
+import { type Storage, solve } from '../../core/index.ts'
 
 const STORED_AS = 'claim'
 

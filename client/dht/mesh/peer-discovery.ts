@@ -1,5 +1,6 @@
 // Finds other nodes of the mesh in hidden rooms, and holds links to some of them. `protocol/dht/mesh/discovery` decides which.
 
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { DISCOVERY_ENTER_MS, DISCOVERY_GREETING_MS } from '../../../protocol/dht/mesh/discovery/limits.ts'
@@ -7,10 +8,14 @@ import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.t
 import { neighbourhoodRoom } from '../../../protocol/dht/mesh/discovery/room-names.ts'
 import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
-import type { FeatureHost } from '../../core/features/feature-host.ts'
-import { MachineRunner, nowMs, setAlarm } from '../../core/machine-runner.ts'
-import type { SelectiveRoom } from '../../core/room/selective-room.ts'
-import type { PeerId, Tab } from '../../core/types.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  MachineRunner,
+  nowMs,
+  type SelectiveRoom,
+  setAlarm,
+} from '../../core/index.ts'
 import { decodePresence, encodePresence, type PlacedNode } from './node-id.ts'
 
 export class PeerDiscovery implements HolderListener {
@@ -20,7 +25,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, SelectiveRoom>()
   /** The tabs whose links the mesh holds. */
-  readonly #held = new Map<PeerId, { readonly tab: Tab; isGreeted: boolean }>()
+  readonly #held = new Map<PeerId, { readonly tab: Endpoint; isGreeted: boolean }>()
   #holder: Holder | undefined
 
   constructor(host: FeatureHost, node: PlacedNode) {
@@ -37,7 +42,7 @@ export class PeerDiscovery implements HolderListener {
 
   begin(holder: Holder): void {
     this.#holder = holder
-    this.#runner.give({ kind: 'begin' })
+    this.#runner.dispatch({ kind: 'begin' })
   }
 
   /** The first bits of the node ids in this client's neighbourhood. Undefined while it is in none. */
@@ -46,7 +51,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   wanted(buckets: readonly number[]): void {
-    this.#runner.give({ kind: 'wanted', buckets })
+    this.#runner.dispatch({ kind: 'wanted', buckets })
   }
 
   /** The peer is a neighbour now. The mesh holds its link, unless it only goes through a room. */
@@ -56,11 +61,11 @@ export class PeerDiscovery implements HolderListener {
       this.#held.set(peer, { tab: link.tab, isGreeted: true })
       this.#holder?.hold(link.tab)
     }
-    this.#runner.give({ kind: 'linked', peer, node })
+    this.#runner.dispatch({ kind: 'linked', peer, node })
   }
 
   unlinked(peer: PeerId): void {
-    this.#runner.give({ kind: 'unlinked', peer })
+    this.#runner.dispatch({ kind: 'unlinked', peer })
   }
 
   /** The mesh does not need the link to this peer. */
@@ -68,19 +73,19 @@ export class PeerDiscovery implements HolderListener {
     const held = this.#held.get(peer)
     this.#held.delete(peer)
     if (held !== undefined) this.#holder?.release(held.tab, { avoid: true })
-    this.#runner.give({ kind: 'failed', peer })
+    this.#runner.dispatch({ kind: 'failed', peer })
   }
 
-  changed({ id }: Tab, state: 'up' | 'suspected' | 'failed'): void {
+  changed({ id }: Endpoint, state: 'up' | 'suspected' | 'failed'): void {
     const held = this.#held.get(id)
     if (state === 'failed') {
       this.#held.delete(id)
-      this.#runner.give({ kind: 'failed', peer: id })
+      this.#runner.dispatch({ kind: 'failed', peer: id })
     } else if (held?.isGreeted === false)
       setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => this.#held.get(id) === held && this.release(id))
   }
 
-  leastUseful(tabs: readonly Tab[]): Tab | undefined {
+  leastUseful(tabs: readonly Endpoint[]): Endpoint | undefined {
     const peer = this.#machine.leastUseful(tabs.map(({ id }) => id))
     return tabs.find(({ id }) => id === peer)
   }
@@ -106,12 +111,12 @@ export class PeerDiscovery implements HolderListener {
 
   #connect(bits: Bits, peer: PeerId): void {
     const tab = this.#rooms.get(bits)?.tabOf(peer)
-    if (tab === undefined) return this.#runner.give({ kind: 'failed', peer })
+    if (tab === undefined) return this.#runner.dispatch({ kind: 'failed', peer })
     this.#held.set(peer, { tab, isGreeted: false })
     this.#holder?.hold(tab, () => this.#rooms.get(bits)?.connect(tab))
   }
 
-  #tabsOf(peer: PeerId): readonly Tab[] {
+  #tabsOf(peer: PeerId): readonly Endpoint[] {
     return [...this.#rooms.values()].flatMap((room) => room.tabOf(peer) ?? [])
   }
 
@@ -125,13 +130,13 @@ export class PeerDiscovery implements HolderListener {
       metadata: this.#presence(isKeeper),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
       accept: (member) => this.#accept(bits, room, member),
-      joined: () => this.#runner.give({ kind: 'entered', room: bits }),
+      joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
-        if (room.tabOf(id) === undefined) this.#runner.give({ kind: 'gone', room: bits, peer: id })
+        if (room.tabOf(id) === undefined) this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
       },
       closed: (reason) => {
         this.#rooms.delete(bits)
-        this.#runner.give({ kind: 'ended', room: bits, isFull: reason === 'room-full' })
+        this.#runner.dispatch({ kind: 'ended', room: bits, isFull: reason === 'room-full' })
       },
     })
     this.#rooms.set(bits, room)
@@ -155,7 +160,7 @@ export class PeerDiscovery implements HolderListener {
     }
     const { isKeeper } = presence
     if (room.has(member))
-      this.#runner.give({ kind: 'seen', room: bits, member: { peer: member.id, node, isKeeper } })
+      this.#runner.dispatch({ kind: 'seen', room: bits, member: { peer: member.id, node, isKeeper } })
     return true
   }
 }

@@ -2,10 +2,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Waypost } from '../../core/api/types.ts'
-import type { EdgeAccess } from '../../core/edge/edge-access.ts'
-import type { EdgeRequest } from '../../core/edge/edge-fetch.ts'
-import { hostOf } from '../../core/features/feature-registry.ts'
+import { type EdgeAccess, type EdgeRequest, hostOf, type Waypost } from '../../core/index.ts'
 import { deviceOf } from '../index.ts'
 
 /** A new mailbox may need some seconds until it is open. */
@@ -69,7 +66,7 @@ async function activated({ active, installing, waiting }: ServiceWorkerRegistrat
 
 async function mailboxOf(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'push')
-  if (!host.isKept) throw new TypeError(`${caller}: only a client with an \`identity\` gets mail`)
+  if (!host.isPersistent) throw new TypeError(`${caller}: only a client with an \`identity\` gets mail`)
   return {
     edges: host.edges.named,
     path: `v1/mailboxes/${host.self.id}/push?device=${await deviceOf(waypost)}`,

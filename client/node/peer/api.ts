@@ -1,6 +1,6 @@
 // The types of `waypost/peer`.
 
-import type { Closable, PeerId, Waypost } from '../../core/api/types.ts'
+import type { Closable, PeerId, Waypost } from '../../core/index.ts'
 import type { PrivateRoutesOptions } from '../../private/index.ts'
 import type { NodeOptions } from '../index.ts'
 

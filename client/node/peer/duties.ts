@@ -1,6 +1,6 @@
 // The rooms, topics, documents and content of an always-on peer. Each duty is started again after it fails, with growing waits.
 
-import { nowMs } from '../../core/machine-runner.ts'
+import { nowMs } from '../../core/index.ts'
 import type { DutyStatus } from './api.ts'
 import { CHECK_MS, RETRY_MAX_MS } from './limits.ts'
 

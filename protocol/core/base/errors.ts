@@ -18,7 +18,7 @@ export const HINTS = {
   'peer-unreachable': 'The peer is offline. With an `identity`, `waypost.channel` leaves it mail.',
 } as const
 
-/** Their hints are in client/core/identity/identity-error.ts, because most pages keep no identity. */
+/** Their hints are in client/core/identity/identity-manager.ts, because most pages keep no identity. */
 export type IdentityErrorCode =
   | 'identity-unknown'
   | 'identity-taken'

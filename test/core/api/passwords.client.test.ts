@@ -1,8 +1,8 @@
 // Room passwords, and peers that the application never met, between Node clients and a real edge.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { hostOf } from '../../../client/core/features/feature-registry.ts'
-import { clientOf } from '../../../client/core/waypost.ts'
+import { clientOf } from '../../../client/core/client.ts'
+import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { PASSWORD_SIGNAL } from '../../../protocol/core/crypto/room-password.ts'

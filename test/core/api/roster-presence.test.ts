@@ -2,13 +2,13 @@
 // false keys.
 
 import { describe, expect, it } from 'vitest'
-import { RosterPresence } from '../../../client/core/api/roster-presence.ts'
-import type { PeerId, Tab } from '../../../client/core/types.ts'
+import type { Endpoint, PeerId } from '../../../client/core/base/types.ts'
+import { RosterPresence } from '../../../client/core/room/roster-presence.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { suiteOf } from '../crypto/suites.ts'
 
 const suite = await suiteOf('mixed')
-const tabOf = (name: string): Tab => ({ id: name as PeerId, connectionId: name })
+const tabOf = (name: string): Endpoint => ({ id: name as PeerId, connectionId: name })
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
 
 /** The members, and the roster that the edge keeps of them. */

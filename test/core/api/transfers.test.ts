@@ -1,14 +1,14 @@
 // The timeouts of files and streams, and hostile senders. Two real stream hosts talk over a simulated link, in virtual time.
 
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import type { Endpoint } from '../../../client/core/base/types.ts'
 import {
   type IncomingStream,
   openStream,
   receiveStream,
   sendFile,
-} from '../../../client/core/api/transfers.ts'
+} from '../../../client/core/channels/transfers.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
-import type { Tab } from '../../../client/core/types.ts'
 import type { IncomingFile, Transfer } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -17,7 +17,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())
 
-const BOB = { id: 'bob', connectionId: 'bob' } as Tab
+const BOB = { id: 'bob', connectionId: 'bob' } as Endpoint
 const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 

@@ -1,7 +1,7 @@
 // The mesh between clients: peers answer queries of the DHT when the edge does not.
 
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/crypto-suite.ts'
+import { openSuite } from '../../../client/core/identity/identity.ts'
 import { DhtQueries, type DhtSource } from '../../../client/dht/queries.ts'
 import type { DhtAnswer } from '../../../protocol/dht/types.ts'
 import { codeOf } from '../../support/clients.ts'

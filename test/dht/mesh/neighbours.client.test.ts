@@ -2,9 +2,8 @@
 // a valid proof of work.
 
 import { describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/crypto-suite.ts'
-import type { FeatureHost } from '../../../client/core/features/feature-host.ts'
-import { newIdentity } from '../../../client/core/identity/identity.ts'
+import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
+import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { encodeHello, ownNode } from '../../../client/dht/mesh/node-id.ts'

@@ -1,14 +1,7 @@
 // The application that runs in each simulated page. It uses only the public API, and records what it asks for and what it is told.
 // contract.ts judges those records.
 
-import type {
-  ByteStream,
-  Peer,
-  Priority,
-  Room,
-  Waypost,
-  WaypostError,
-} from '../../../client/core/api/types.ts'
+import type { ByteStream, Peer, Priority, Room, Waypost, WaypostError } from '../../../client/core/api.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { Page } from './network.ts'
 

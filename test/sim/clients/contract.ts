@@ -3,7 +3,7 @@
 // Some rules must hold at every moment, such as "no message arrives twice". They are checked as events happen. Others must hold in the end,
 // such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
 
-import type { Peer } from '../../../client/core/api/types.ts'
+import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/room/membership/machine.ts'

@@ -1,0 +1,188 @@
+// The client's clocks and their alarms.
+//
+// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It ignores the date of the device. On
+//   some platforms it stands still while the device sleeps, and on others it keeps running.
+// - `leaseClockMs` also counts sleep. Use it to renew something that another machine lets expire, such as TURN credentials.
+// - `wallClockMs` is the date of the device. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
+//   Features that sign or verify dates use `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
+//
+// Never compare readings of different clocks. `watchClock` reports when the device has slept or its date was changed.
+
+export interface Alarm {
+  readonly atMs: number
+  cancel(): void
+}
+
+/** Simulations have their own. */
+export interface Time {
+  readonly nowMs: () => number
+  /** Calls `ring` once, at that time or soon after, and never before it has returned. */
+  readonly setAlarm: (atMs: number, ring: () => void) => Alarm
+}
+
+// Starting from the date keeps the clock far from zero, which machines use for "long ago".
+let monotonicMs = Date.now()
+let lastReadingMs = performance.now()
+
+/** Monotonic time in whole milliseconds. Only the difference between two readings in the same page or process has a meaning. */
+export function nowMs(): number {
+  const readingMs = performance.now()
+  // Adding up the steps keeps the clock monotonic even when a test replaces `performance`.
+  monotonicMs += Math.max(0, readingMs - lastReadingMs)
+  lastReadingMs = readingMs
+  // The extra microsecond makes up for the error that the additions accumulate.
+  return Math.floor(monotonicMs + 0.001)
+}
+
+/** The date of the device, in milliseconds since 1970. */
+export function wallClockMs(): number {
+  return Date.now()
+}
+
+/** A smaller disagreement between the date and monotonic time is routine time synchronization. */
+const CLOCK_JUMP_MS = 5_000
+
+let sleptMs = 0
+let dateAheadMs = 0
+
+/**
+ * Monotonic time plus the time that the device has slept. A date that is set forward cannot be told from a sleep and counts as one, so a
+ * lease may be renewed early, but never late.
+ */
+export function leaseClockMs(): number {
+  const atMs = nowMs()
+  const jumpMs = wallClockMs() - atMs - dateAheadMs
+  if (Math.abs(jumpMs) >= CLOCK_JUMP_MS) {
+    dateAheadMs += jumpMs
+    sleptMs += Math.max(0, jumpMs)
+  }
+  return atMs + sleptMs
+}
+
+/** The longest time that a timer can wait. */
+const TIMER_MAX_MS = 2 ** 31 - 1
+
+interface PendingAlarm extends Alarm {
+  readonly ring: () => void
+}
+
+const pending = new Set<PendingAlarm>()
+let isWatching = false
+
+/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, it is not slowed down in a hidden page. */
+export function setAlarm(atMs: number, ring: () => void): Alarm {
+  const cancel = () => {
+    clearTimeout(timer)
+    pending.delete(alarm)
+  }
+  const alarm = { atMs, cancel, ring }
+  const timer = setTimeout(() => fire(alarm), Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS))
+  pending.add(alarm)
+  if (typeof document !== 'undefined') {
+    if (!isWatching) document.addEventListener('visibilitychange', tickIfHidden)
+    isWatching = true
+    tickIfHidden()
+  }
+  return alarm
+}
+
+function fire(alarm: PendingAlarm): void {
+  alarm.cancel()
+  alarm.ring()
+}
+
+const HIDDEN_TICKER = 'setInterval(() => postMessage(0), 1000)'
+let ticker: Worker | undefined
+
+/**
+ * Browsers throttle the timers of a hidden page to one per minute, and peers would take such a page for gone. The timers of a Worker are
+ * not throttled, so a Worker drives the alarms until the page is visible again or no alarm is left.
+ */
+function tickIfHidden(): void {
+  if (!document.hidden || ticker !== undefined) return
+  try {
+    const url = URL.createObjectURL(new Blob([HIDDEN_TICKER], { type: 'text/javascript' }))
+    ticker = new Worker(url)
+    URL.revokeObjectURL(url)
+    ticker.onmessage = () => {
+      if (ringDue() && document.hidden) return
+      ticker?.terminate()
+      ticker = undefined
+    }
+    ticker.onerror = (event) => event.preventDefault()
+  } catch {
+    // The page's content security policy forbids Workers, so the throttled timers are all we have.
+  }
+}
+
+/** Returns false if no alarm is left. */
+function ringDue(): boolean {
+  checkClock()
+  for (const alarm of [...pending]) if (alarm.atMs <= nowMs() && pending.has(alarm)) fire(alarm)
+  return pending.size > 0
+}
+
+/** For each pending lease alarm, the function that sets its timer again. */
+const leaseAlarms = new Set<() => void>()
+
+/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during a sleep, it rings soon after waking, while a client is open. */
+export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
+  let alarm: Alarm | undefined
+  const cancel = () => {
+    alarm?.cancel()
+    leaseAlarms.delete(arm)
+  }
+  const arm = () => {
+    alarm?.cancel()
+    alarm = setAlarm(nowMs() + atMs - leaseClockMs(), () => {
+      cancel()
+      ring()
+    })
+  }
+  leaseAlarms.add(arm)
+  arm()
+  return { atMs, cancel }
+}
+
+/** How often the clocks are compared, and so the longest time until a wake-up is noticed. */
+const CLOCK_CHECK_MS = 2_000
+/** A longer gap between two checks means that we were suspended. A shorter one may only be a busy event loop. */
+const SUSPENDED_MS = 15_000
+
+const clockWatchers = new Set<() => void>()
+let clockCheck: ReturnType<typeof setInterval> | undefined
+let checkedAtMs = 0
+let checkedAtWallMs = 0
+
+/**
+ * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. Where monotonic time stops during sleep,
+ * a sleep looks exactly like a date that was set forward, so the caller is not told which it was. Returns a function that stops watching.
+ */
+export function watchClock(jumped: () => void): () => void {
+  if (clockWatchers.size === 0) {
+    checkedAtMs = nowMs()
+    checkedAtWallMs = wallClockMs()
+    clockCheck = setInterval(checkClock, CLOCK_CHECK_MS)
+    // In Node, watching must not keep the process alive.
+    ;(clockCheck as { unref?(): void }).unref?.()
+  }
+  clockWatchers.add(jumped)
+  return () => {
+    clockWatchers.delete(jumped)
+    if (clockWatchers.size === 0) clearInterval(clockCheck)
+  }
+}
+
+function checkClock(): void {
+  const elapsedMs = nowMs() - checkedAtMs
+  const wallElapsedMs = wallClockMs() - checkedAtWallMs
+  checkedAtMs += elapsedMs
+  checkedAtWallMs += wallElapsedMs
+  if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
+  leaseClockMs() // It has to see each jump, or a later one could cancel it out.
+  for (const arm of leaseAlarms) arm()
+  for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
+}
+
+/** Monotonic time, on which machines run unless they are given another. */
+export const REAL_TIME: Time = { nowMs, setAlarm }

@@ -1,0 +1,30 @@
+// Loads code on demand while the network may be down.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+
+// The error for code that could not be loaded on demand.
+
+/** Use as `import(…).catch(loadFailed)`. The network may have dropped, so callers treat the failure as temporary and import again later. */
+export function loadFailed(cause: unknown): never {
+  const hint = 'Check the network connection, or reload the page.'
+  throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, { cause, hint })
+}
+
+const RETRY_MS = 2_000
+
+/** Repeats a dynamic import until it succeeds. Resolves to undefined once the caller no longer needs the code. */
+export async function loadPersistently<Code>(
+  load: () => Promise<Code>,
+  isUnneeded: () => boolean,
+): Promise<Code | undefined> {
+  while (!isUnneeded()) {
+    try {
+      const code = await load()
+      return isUnneeded() ? undefined : code
+    } catch {
+      // The browser has logged the failed download. Whatever waits for the code has a timeout of its own.
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+    }
+  }
+  return undefined
+}

@@ -1,0 +1,69 @@
+// Event listeners of the public API. A listener that throws harms no other, and not the client.
+
+import { refuseUnknown } from './options.ts'
+
+// biome-ignore lint/suspicious/noExplicitAny: listeners of all events are kept together
+type Listener = (...args: any[]) => unknown
+
+/** Stands for the result of a listener that threw or rejected. */
+export const FAILED = Symbol('failed')
+
+export class Listeners<Events extends object> {
+  readonly #owner: string
+  readonly #listeners: ReadonlyMap<keyof Events, Set<Listener>>
+
+  /** `owner` names the object in errors, as 'room'. */
+  constructor(owner: string, events: readonly (keyof Events & string)[]) {
+    this.#owner = owner
+    this.#listeners = new Map(events.map((event) => [event, new Set()]))
+  }
+
+  /** Returns a function that removes the listener. */
+  add<Name extends keyof Events>(event: Name, listener: Events[Name]): () => void {
+    const listeners = this.#listeners.get(event)
+    if (listeners === undefined)
+      refuseUnknown(
+        `${this.#owner}.on: unknown event`,
+        String(event),
+        [...this.#listeners.keys()].map(String),
+      )
+    if (typeof listener !== 'function')
+      throw new TypeError(`${this.#owner}.on: the listener must be a function`)
+    listeners.add(listener as Listener)
+    return () => void listeners.delete(listener as Listener)
+  }
+
+  has(event: keyof Events): boolean {
+    return this.#listeners.get(event)?.size !== 0
+  }
+
+  /** Returns the results of the listeners. A promise among them never rejects. */
+  emit<Name extends keyof Events>(
+    event: Name,
+    ...args: Events[Name] extends (...args: infer Args) => unknown ? Args : never
+  ): unknown[] {
+    return [...(this.#listeners.get(event) ?? [])].map((listener) => {
+      try {
+        const result = listener(...args)
+        return isThenable(result) ? Promise.resolve(result).catch(report) : result
+      } catch (error) {
+        return report(error)
+      }
+    })
+  }
+}
+
+/** Also true for the promises of libraries. */
+export function isThenable(value: unknown): value is PromiseLike<unknown> {
+  return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
+}
+
+/** Reports a failure of the application as the platform reports an uncaught error. */
+export function report(error: unknown): typeof FAILED {
+  if (typeof reportError === 'function') reportError(error)
+  else
+    queueMicrotask(() => {
+      throw error
+    })
+  return FAILED
+}

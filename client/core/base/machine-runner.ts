@@ -1,0 +1,76 @@
+// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects, and wakes it when it asks to be woken.
+
+import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
+import { type Alarm, REAL_TIME, type Time } from './clock.ts'
+
+export class MachineRunner<Input, Effect> {
+  readonly #machine: Machine<Input | { readonly kind: 'wake' }, Effect>
+  readonly #perform: (effect: Effect) => void
+  readonly #time: Time
+  readonly #inputs: (Input | { readonly kind: 'wake' })[] = []
+  #isRunning = false
+  #isStopped = false
+  #alarm: Alarm | undefined
+
+  constructor(
+    machine: Machine<Input | { readonly kind: 'wake' }, Effect>,
+    perform: (effect: Effect) => void,
+    time: Time = REAL_TIME,
+  ) {
+    this.#machine = machine
+    this.#perform = perform
+    this.#time = time
+  }
+
+  /** Performs the effects before it returns. If an effect leads back here, the input is handled after that effect. */
+  dispatch(input: Input | { readonly kind: 'wake' }): void {
+    if (this.#isStopped) return
+    this.#inputs.push(input)
+    if (this.#isRunning) return
+    this.#isRunning = true
+    try {
+      for (let next = this.#inputs.shift(); next !== undefined; next = this.#inputs.shift()) {
+        for (const effect of this.#machine.receive(next, this.#time.nowMs())) this.#perform(effect)
+      }
+    } finally {
+      this.#isRunning = false
+      this.#setAlarm()
+    }
+  }
+
+  /** Ignores all further inputs. */
+  stop(): void {
+    this.#isStopped = true
+    this.#alarm?.cancel()
+    this.#alarm = undefined
+  }
+
+  /** Keeps an alarm that is too early. Otherwise each of a thousand frames would set another one. */
+  #setAlarm(): void {
+    const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
+    if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) return
+    this.#alarm?.cancel()
+    this.#alarm = atMs === undefined ? undefined : this.#time.setAlarm(atMs, () => this.#wake())
+  }
+
+  #wake(): void {
+    const rung = this.#alarm
+    this.#alarm = undefined
+    const atMs = this.#machine.wakeAtMs
+    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs()) return this.#setAlarm()
+    this.dispatch({ kind: 'wake' })
+  }
+}
+
+/** Returns a function that calls `end` once after the present turn of the page, however often it is called in that turn. */
+export function oncePerMicrotask(end: () => void): () => void {
+  let isComing = false
+  return () => {
+    if (isComing) return
+    isComing = true
+    queueMicrotask(() => {
+      isComing = false
+      end()
+    })
+  }
+}

@@ -1,0 +1,50 @@
+// Checks of what applications pass in. Misuse throws at once and names the argument. An unknown option is refused, because
+// ignoring a misspelt one would hide the mistake.
+
+import type { CallOptions } from '../api.ts'
+
+/** The longest time that timers can wait: 24 days. */
+const TIMER_MAX_MS = 2 ** 31 - 1
+
+/** Also checks `timeoutMs` and `signal`, which mean the same in all calls. */
+export function checkOptions(
+  what: string,
+  options: unknown,
+  known: readonly string[],
+  timeoutMaxMs = TIMER_MAX_MS,
+): void {
+  if (options === undefined) return
+  if (typeof options !== 'object' || options === null)
+    throw new TypeError(`${what}: options must be an object`)
+  for (const name of Object.keys(options))
+    if (!known.includes(name)) refuseUnknown(`${what}: unknown option`, name, known)
+  const { timeoutMs, signal, to } = options as CallOptions & { readonly to?: unknown }
+  // An application that looks for a peer and finds none must not send to everyone.
+  if ('to' in options && (to ?? undefined) === undefined)
+    throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
+  checkDuration(`${what}: timeoutMs`, timeoutMs, timeoutMaxMs)
+  if (signal !== undefined && !(signal instanceof AbortSignal))
+    throw new TypeError(`${what}: signal must be an AbortSignal`)
+}
+
+/** Throws a TypeError that names the known words, the one with the longest common beginning first. */
+export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
+  const common = (other: string) => {
+    let length = 0
+    while (length < word.length && other[length] === word[length]) length++
+    return length
+  }
+  const [nearest, ...others] = [...known].sort((a, b) => common(b) - common(a))
+  throw new TypeError(`${problem} '${word}'. Did you mean '${nearest}'? Also known: ${others.join(', ')}`)
+}
+
+export function checkDuration(what: string, ms: number | undefined, most: number): void {
+  if (ms === undefined) return
+  if (typeof ms !== 'number' || Number.isNaN(ms))
+    throw new TypeError(`${what} must be a number of milliseconds`)
+  if (ms <= 0 || ms > most) throw new RangeError(`${what} must be more than 0 and at most ${most}`)
+}
+
+export function checkChoice(what: string, choice: unknown, choices: readonly string[]): void {
+  if (!choices.includes(choice as string)) refuseUnknown(`${what} cannot be`, String(choice), choices)
+}

@@ -1,0 +1,122 @@
+// Types that the parts of the client share, and what `status().report` holds.
+
+import type { Share } from '../../../protocol/core/base/shares.ts'
+import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
+import type { ByteStream, Contact, RoomState, Via } from '../api.ts'
+
+export type { DeclineReason, FailureReason, PeerId }
+
+/** One connected page or process of a peer. */
+export interface Endpoint {
+  readonly id: PeerId
+  /** No other tab has it, of any peer. It stays the same over reconnects. */
+  readonly connectionId: string
+  /** Undefined on an open edge. */
+  readonly access?: MemberAccess | undefined
+}
+
+export function contactOf({ id, access }: Endpoint): Contact {
+  return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
+}
+
+/** How messages travel on a link. Only mail uses a mailbox. */
+export type LinkVia = Exclude<Via, 'mailbox'>
+
+/** By name alone, or with what opens it. A `directory` is Node's only. */
+export type IdentityChoice =
+  | string
+  | { readonly name: string; readonly passphrase?: string; readonly directory?: string }
+
+/** A stream to a peer. Its label tells the receiver what it is for. */
+export interface WaypostStream extends ByteStream {
+  readonly peer: PeerId
+  readonly label: string
+  /** The kind of traffic that this side writes. `bulk` unless it is changed. */
+  share: Share
+}
+
+/** The state of the direct connection to a peer, with the reason if it failed. */
+export type DirectStatus =
+  | { readonly state: 'idle' | 'attempting' }
+  /** `turnServer`: set if the connection goes through TURN. It is `any` unless the peers have measured several servers. */
+  | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
+  | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
+  | { readonly state: 'declined'; readonly reason: DeclineReason }
+  | { readonly state: 'off'; readonly reason: DeclineReason }
+
+export interface LinkStatus {
+  readonly peer: PeerId
+  readonly connectionId: string
+  readonly via: LinkVia | undefined
+  readonly direct: DirectStatus
+  readonly roundTripMs: { readonly direct: number | undefined; readonly relay: number | undefined }
+  /** How much round trips on the direct path differ from each other. */
+  readonly jitterMs: number | undefined
+  /** The share of recent pings on the direct path that were not answered in time. */
+  readonly loss: number | undefined
+  readonly waitingMessages: number
+  readonly unacknowledgedBytes: number
+  /** Open streams, of either side. */
+  readonly streams: number
+  /** True if only features use the link: the application shares no room with the peer. */
+  readonly isOfFeature: boolean
+}
+
+export interface RoomStatus {
+  readonly name: string
+  readonly state: RoomState | 'joining'
+  /** Number of other tabs. */
+  readonly peers: number
+  /** Bytes that wait for the socket, because of the edge's limits or because it is away. */
+  readonly waitingBytes: number
+}
+
+/** Credentials for TURN servers, which relay where NATs let nothing else through. */
+export interface TurnStatus {
+  /** `idle`: no connection has needed any yet, or since they expired. `failed`: the edge gave none, and is asked again. */
+  readonly state: 'idle' | 'asking' | 'held' | 'failed'
+  readonly expiresInMs: number | undefined
+  /** How often the edge gave some, and how often it did not. */
+  readonly given: number
+  readonly failures: number
+}
+
+export interface EdgeStatus {
+  readonly url: string
+  /**
+   * `untried`: not asked yet. `doubted`: something failed, and the edge is being asked. `failed`: given up, and asked from time to time.
+   * `recovering`: it answers again, and is not used yet.
+   */
+  readonly state: 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
+  readonly inUse: boolean
+  /** True if another edge or a peer named it, not the application. */
+  readonly learnt: boolean
+}
+
+/** Each feature adds its own status by declaring it here, from its own folder. */
+export interface FeatureStatus {
+  /** Background work of features that failed, by feature and activity, with the last error. Undefined while nothing has failed. */
+  readonly failures?: Readonly<Record<string, { readonly count: number; readonly last: string }>>
+}
+
+export interface ClientReport extends FeatureStatus {
+  readonly version: string
+  readonly id: PeerId
+  /** The one in use. */
+  readonly edge: string
+  /** Undefined while the client knows one edge only. */
+  readonly edges: readonly EdgeStatus[] | undefined
+  readonly network: string
+  /** Undefined if the edge has none to give, or if no direct connection was tried. */
+  readonly turn: TurnStatus | undefined
+  readonly rooms: readonly RoomStatus[]
+  readonly links: readonly LinkStatus[]
+  /** The implementation of each algorithm: the platform's, JavaScript, or both together. */
+  readonly crypto: Readonly<Record<Algorithm, Backend>>
+  /** Messages of others that were not used, by reason. */
+  readonly drops: Readonly<Record<string, number>>
+}

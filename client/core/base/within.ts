@@ -1,0 +1,55 @@
+// Makes a call of a feature settle: at its timeout, when the caller aborts it, or when the feature closes.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { nowMs, setAlarm } from './clock.ts'
+
+export interface CallLimits {
+  /** Limits the whole call. Without it, the call times out after `DEFAULT_TIMEOUT_MS` without progress. */
+  readonly timeoutMs?: number | undefined
+  readonly signal?: AbortSignal | undefined
+  /** The call rejects with the reason of this signal. */
+  readonly closed: AbortSignal
+  /** For long work: returns when it last made progress, as a reading of `nowMs`. */
+  readonly progressAtMs?: (() => number) | undefined
+  /** Makes the error for the timeout, if the feature can name a better cause. */
+  readonly late?: () => Error
+}
+
+/** Runs the work. When the call ends early, the work's signal fires and the call rejects at once, whatever the work does. */
+export async function within<Result>(
+  what: string,
+  { timeoutMs, signal, closed, progressAtMs, late }: CallLimits,
+  work: (signal: AbortSignal) => Promise<Result>,
+): Promise<Result> {
+  const abortedError = () => new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
+  closed.throwIfAborted()
+  if (signal?.aborted) throw abortedError()
+
+  const ending = new AbortController()
+  const { promise: ended, reject } = Promise.withResolvers<never>()
+  const end = (error: unknown) => {
+    reject(error)
+    ending.abort(error)
+  }
+  // Node warns if many calls listen to the same signal, so each call derives its own.
+  const either = AbortSignal.any(signal === undefined ? [closed] : [closed, signal])
+  const abort = () => end(closed.aborted ? closed.reason : abortedError())
+  const waitMs = timeoutMs ?? DEFAULT_TIMEOUT_MS
+  const beganAtMs = nowMs()
+  const check = () => {
+    const movedAtMs = timeoutMs === undefined ? progressAtMs?.() : undefined
+    const dueAtMs = Math.max(beganAtMs, movedAtMs ?? beganAtMs) + waitMs
+    const problem = movedAtMs === undefined ? 'did not finish in' : 'made no progress for'
+    if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)
+    else end(late?.() ?? new WaypostError('timeout', `${what} ${problem} ${waitMs} ms`))
+  }
+  let alarm = setAlarm(beganAtMs + waitMs, check)
+  either.addEventListener('abort', abort)
+  try {
+    return await Promise.race([ended, work(ending.signal)])
+  } finally {
+    alarm.cancel()
+    either.removeEventListener('abort', abort)
+  }
+}

@@ -1,0 +1,517 @@
+// Named channels of one room, or of the client: typed messages, requests with replies, and messages that wait for a listener.
+
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type {
+  ByteStream,
+  CallOptions,
+  ChannelEvents,
+  ChannelOptions,
+  Contact,
+  MailOptions,
+  MailReceipt,
+  Receipt,
+  RoomChannel,
+  Schema,
+  SendOptions,
+  To,
+  Transfer,
+} from '../api.ts'
+import { nowMs, setAlarm } from '../base/clock.ts'
+import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
+import { checkChoice, checkDuration, checkOptions } from '../base/options.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Handling } from '../link/peer-link.ts'
+import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
+import type { IncomingStream } from './transfers.ts'
+
+// Requests of one room, or of the client: waits for replies, and sends those of our listeners.
+
+interface SentRequest {
+  /** Only this tab can answer. */
+  readonly tab: Endpoint
+  readonly number: number
+  readonly sending: Promise<unknown>
+}
+
+interface Waiting {
+  readonly tab: Endpoint
+  readonly resolve: (reply: unknown) => void
+  readonly reject: (error: unknown) => void
+}
+
+class Requests {
+  readonly #owner: ChannelOwner
+  readonly #waiting = new Map<number, Waiting>()
+
+  constructor(owner: ChannelOwner) {
+    this.#owner = owner
+  }
+
+  /** Resolves to the reply. */
+  async answer(
+    { tab, number, sending }: SentRequest,
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
+  ): Promise<unknown> {
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+    const timeout = () => reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`))
+    const abort = () => reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
+    const alarm = setAlarm(nowMs() + timeoutMs, timeout)
+    signal?.addEventListener('abort', abort)
+    this.#waiting.set(number, { tab, resolve, reject })
+    sending.catch(reject)
+    try {
+      return await promise
+    } finally {
+      alarm.cancel()
+      signal?.removeEventListener('abort', abort)
+      this.#waiting.delete(number)
+    }
+  }
+
+  settle({ tab, values, handling }: ReceivedMessage): void {
+    handling.finish()
+    const request = this.#waiting.get(values[0] as number)
+    if (request?.tab.connectionId !== tab.connectionId) return this.#owner.dropped('stale')
+    if (values.length > 1) request.resolve(values[1])
+    else request.reject(lateError('declined', 'request: the listener of the peer threw an error'))
+  }
+
+  /** The reply is the first result that is not undefined. */
+  reply({ tab, values }: ReceivedMessage, results: readonly unknown[]): void {
+    const reply = results.find((result) => result !== undefined && result !== FAILED)
+    const hasFailed = reply === undefined && results.includes(FAILED)
+    // We cannot know how long the caller waits, so the reply waits for as long as any message can.
+    const options = { to: tab, timeoutMs: LINK_TTL_MS, isUnordered: true }
+    const send = (items: readonly unknown[]) => {
+      const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
+      if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
+        throw new WaypostError(
+          'too-large',
+          `the reply has ${bytes.length} bytes, which is more than a message can hold`,
+        )
+      // If the caller is gone, its request has failed there.
+      this.#owner.send(bytes, options).catch(() => this.#owner.dropped('no-such-member'))
+    }
+    try {
+      send(hasFailed ? [] : [reply])
+    } catch (error) {
+      send([]) // The listener returned something that cannot be sent, so the request fails.
+      report(error)
+    }
+  }
+
+  tabLeft({ connectionId }: Endpoint): void {
+    for (const { tab, reject } of this.#waiting.values())
+      if (tab.connectionId === connectionId)
+        reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
+  }
+
+  close(error: WaypostError): void {
+    for (const { reject } of this.#waiting.values()) reject(error)
+  }
+}
+
+/** Characters of a channel's name, which each message carries. Above this: RangeError. */
+const NAME_LENGTH_MAX = 128
+/** Channels whose names begin so are the client's own. */
+const RESERVED = 'waypost/'
+/** Random, so that a sender's tabs need not agree. */
+const MESSAGE_ID_BYTES = 16
+/**
+ * Bytes that wait for a first listener, from one peer and from all. Above this, new messages are rejected. One peer's share is smaller, so
+ * that it cannot use up the space of the others.
+ */
+const WAITING_BYTES_OF_PEER_MAX = 20 * 2 ** 20
+const WAITING_BYTES_MAX = 64 * 2 ** 20
+/** Peers may write to any name. A channel that the application has not opened counts this much against the peer that named it. */
+const CHANNEL_BYTES = 8_192
+/** Each waiting message counts this much more than its size, for the memory of its record. */
+const WAITING_OVERHEAD_BYTES = 512
+
+/** Streams and files of a channel that wait for its first listener. Above this, new ones are refused. */
+const WAITING_STREAMS_MAX = 16
+/** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
+const TTL_MAX_MS = 30 * 24 * 3_600_000
+const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
+
+export function isReservedChannel(name: string): boolean {
+  return name.startsWith(RESERVED)
+}
+
+/**
+ * Messages have these values after the room's name:
+ *
+ * - a message: channel, id, message
+ * - a request: channel, id, message, number
+ * - a reply: number, reply. If the listener failed: number alone.
+ */
+export class Channels<From extends Contact> {
+  readonly #owner: ChannelOwner
+  readonly #channels = new Map<string, NamedChannel<From>>()
+  readonly #requests: Requests
+  /** By message id, the channel that sent it. */
+  readonly #mailed = new Map<string, string>()
+  /** Begins at random, so that a late reply to an earlier page answers nothing. */
+  #lastRequest = Math.floor(Math.random() * 2 ** 32)
+  #waitingBytes = 0
+  /** The channels that the application has not opened, each with the peer that pays for it. */
+  readonly #namedBy = new Map<string, From>()
+  readonly #waitingBytesOf = new Map<string, number>()
+  /** Messages whose listeners are still working. They occupy the window of their link. */
+  readonly #busy = new Set<Handling>()
+  /** Number of reliable messages of the application whose `send()` has not settled. */
+  unsent = 0
+
+  constructor(owner: ChannelOwner) {
+    this.#owner = owner
+    this.#requests = new Requests(owner)
+  }
+
+  open<Message, Reply>(
+    name: string,
+    options: ChannelOptions<Message> = {},
+  ): RoomChannel<Message, Reply, From> {
+    checkOptions('channel', options, ['schema'])
+    if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
+    if (name === '' || name.length > NAME_LENGTH_MAX)
+      throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
+    if (isReservedChannel(name))
+      throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
+    const namedBy = this.#namedBy.get(name)
+    if (namedBy !== undefined) this.#hold(namedBy, -CHANNEL_BYTES)
+    this.#namedBy.delete(name)
+    const channel = this.#channel(name)
+    channel.schema = options.schema ?? channel.schema
+    return channel.api as RoomChannel<Message, Reply, From>
+  }
+
+  /** A channel that applications cannot open. */
+  openReserved(name: string): RoomChannel<unknown, unknown, From> {
+    return this.#channel(RESERVED + name).api
+  }
+
+  receive(message: ChannelMessage<From>): void {
+    const [channel, id] = message.values
+    if (typeof channel === 'number') return this.#requests.settle(message)
+    const isWellFormed = typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
+    if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
+      return this.#reject(message, 'invalid')
+    if (this.#channels.has(channel)) return this.#channel(channel).receive(message)
+    if (isReservedChannel(channel)) return this.#reject(message, 'invalid')
+    if (!this.#admitName(channel, message.from)) return this.#reject(message, 'overloaded')
+    this.#channel(channel).receive(message)
+  }
+
+  #reject(message: ChannelMessage<From>, reason: Rejection): void {
+    reject(this.#owner, message, reason)
+    if (reason === 'overloaded') this.#owner.overflowed?.(message)
+  }
+
+  receiveStream(incoming: IncomingStream, from: From): void {
+    if (!this.#channels.has(incoming.channel) && !this.#admitName(incoming.channel, from))
+      incoming.stream.refuse('too-many-waiting')
+    else this.#channel(incoming.channel).receiveStream(incoming, from)
+  }
+
+  /** Emits the receipt of a mailed message in its channel. If an earlier page sent the message, all channels emit it. */
+  receiptCame(receipt: MailReceipt): void {
+    const channel = this.#mailed.get(receipt.id)
+    if (receipt.state !== 'delivered') this.#mailed.delete(receipt.id)
+    for (const [name, { listeners }] of this.#channels)
+      if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
+  }
+
+  /** Rejects requests that the tab has not answered. */
+  tabLeft(tab: Endpoint): void {
+    this.#requests.tabLeft(tab)
+  }
+
+  close(error: WaypostError): void {
+    this.#requests.close(error)
+    // Other rooms share the links, and must not wait for the listeners of this one.
+    if (this.#owner.room !== '') for (const handling of this.#busy) handling.finish()
+  }
+
+  #channel(name: string): NamedChannel<From> {
+    const known = this.#channels.get(name)
+    if (known !== undefined) return known
+    const channel = new NamedChannel<From>({
+      send: (message, options) => this.#send(name, message, options),
+      request: (message, options) => this.#request(name, message, options),
+      reply: (message, results) => this.#requests.reply(message, results),
+      open: async (options = {} as never) => {
+        checkOptions('open', options, TRANSFER_OPTIONS)
+        return (await import('./transfers.ts')).openStream(this.#owner, name, options)
+      },
+      sendFile: async (file, options = {}) => {
+        checkOptions('sendFile', options, TRANSFER_OPTIONS)
+        return (await import('./transfers.ts')).sendFile(this.#owner, name, file, options)
+      },
+      hold: (from, bytes) => this.#hold(from, bytes),
+      busy: this.#busy,
+      reject: (message, reason) => this.#reject(message, reason),
+    })
+    this.#channels.set(name, channel)
+    return channel
+  }
+
+  #admitName(name: string, from: From): boolean {
+    const hasRoom = this.#hold(from, CHANNEL_BYTES)
+    if (hasRoom) this.#namedBy.set(name, from)
+    return hasRoom
+  }
+
+  /** Returns false if too much waits already. A negative number makes room. */
+  #hold({ id }: From, bytes: number): boolean {
+    const ofPeer = (this.#waitingBytesOf.get(id) ?? 0) + bytes
+    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) return false
+    this.#waitingBytes += bytes
+    if (ofPeer > 0) this.#waitingBytesOf.set(id, ofPeer)
+    else this.#waitingBytesOf.delete(id)
+    return true
+  }
+
+  async #send(
+    channel: string,
+    message: unknown,
+    options: SendOptions & { readonly to?: To } = {},
+  ): Promise<Receipt> {
+    checkSendOptions('send', options, this.#owner.room === '' ? ['ttlMs'] : [])
+    this.#owner.checkRight(options.to)
+    const id = newMessageId(!(options.to as Partial<Endpoint> | undefined)?.connectionId)
+    const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
+    checkSize('send', bytes, options)
+    const counted = Number(options.reliable !== false && !isReservedChannel(channel))
+    this.unsent += counted
+    const via = await this.#owner.send(bytes, options, id).finally(() => {
+      this.unsent -= counted
+    })
+    const receipt = { id: toBase64url(id), via }
+    if (receipt.via === 'mailbox') this.#mailed.set(receipt.id, channel)
+    return receipt
+  }
+
+  async #request(
+    channel: string,
+    message: unknown,
+    options: SendOptions & { readonly to: To } = {} as never,
+  ): Promise<unknown> {
+    checkSendOptions('request', options)
+    if (!isReservedChannel(channel)) this.#owner.checkRight(options.to)
+    if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
+    const tab = this.#owner.tabOf(options.to)
+    const number = ++this.#lastRequest
+    const bytes = encodeCbor([this.#owner.room, channel, newMessageId(false), message, number], 'message')
+    checkSize('request', bytes, options)
+    const sending = this.#owner.send(bytes, { ...options, to: tab, isUnordered: isReservedChannel(channel) })
+    return this.#requests.answer({ tab, number, sending }, options)
+  }
+}
+
+interface ChannelPort<From> {
+  send(message: unknown, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
+  request(message: unknown, options: SendOptions & { readonly to: To }): Promise<unknown>
+  reply(message: ChannelMessage<From>, results: readonly unknown[]): void
+  open(options: CallOptions & { readonly to: To }): Promise<ByteStream>
+  sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
+  hold(from: From, bytes: number): boolean
+  readonly busy: Set<Handling>
+  reject(message: ChannelMessage<From>, reason: Rejection): void
+}
+
+interface WaitingMessage<From> {
+  readonly message: ChannelMessage<From>
+  /** The schema that checks it, or has checked it. */
+  schema?: Schema<unknown> | undefined
+  /** Undefined while an asynchronous schema is working. */
+  checked?: Validation | undefined
+  /** What it counts against the limits for waiting. Undefined until it waits for a listener. */
+  cost?: number
+}
+
+class NamedChannel<From> {
+  readonly api: RoomChannel<unknown, unknown, From>
+  schema: Schema<unknown> | undefined
+  readonly #port: ChannelPort<From>
+  readonly listeners = new Listeners<ChannelEvents<unknown, unknown, From>>('channel', [
+    'message',
+    'stream',
+    'file',
+    'receipt',
+  ])
+  readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
+  /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
+  readonly #waiting = new Set<WaitingMessage<From>>()
+  /** Those that have passed the schema, and still occupy the window of their link. */
+  readonly #inWindow = new Set<WaitingMessage<From>>()
+  #isDelivering = false
+
+  constructor(port: ChannelPort<From>) {
+    this.#port = port
+    this.api = {
+      send: port.send,
+      request: port.request,
+      open: port.open,
+      sendFile: port.sendFile,
+      on: (event, listener) => {
+        const remove = this.listeners.add(event, listener)
+        // In a microtask, because the caller of `on()` may not be ready before it returns.
+        queueMicrotask(() => this.#deliverWaiting())
+        return remove
+      },
+    }
+  }
+
+  receive(message: ChannelMessage<From>): void {
+    const waiting = { message }
+    this.#waiting.add(waiting)
+    this.#check(waiting)
+  }
+
+  #check(waiting: WaitingMessage<From>): void {
+    const { schema } = this
+    const done = (checked: Validation) => {
+      if (waiting.schema !== schema) return
+      waiting.checked = checked
+      if (checked.issues !== undefined) this.#reject(waiting, 'invalid')
+      else if (waiting.cost === undefined) this.#inWindow.add(waiting)
+      this.#deliverMessages()
+    }
+    waiting.schema = schema
+    waiting.checked = undefined
+    const result = validate(schema, waiting.message.values[2])
+    if (result instanceof Promise) void result.then(done)
+    else done(result)
+  }
+
+  /** Keeps the message for the first listener. */
+  #keep(waiting: WaitingMessage<From>): void {
+    const { from, via, size, handling } = waiting.message
+    this.#inWindow.delete(waiting)
+    // Mail has limits of its own, and its mailbox keeps it until a listener has handled it.
+    if (via === 'mailbox') return
+    const cost = size + WAITING_OVERHEAD_BYTES
+    if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
+    waiting.cost = cost
+    handling.finish() // Otherwise, a channel without a listener would fill the link's window and block all others.
+  }
+
+  #reject(waiting: WaitingMessage<From>, reason: Rejection): void {
+    this.#remove(waiting)
+    this.#port.reject(waiting.message, reason)
+  }
+
+  #remove(waiting: WaitingMessage<From>): void {
+    this.#waiting.delete(waiting)
+    this.#inWindow.delete(waiting)
+    if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
+  }
+
+  /** Streams that wait for a listener hold little memory, because their senders wait as well. */
+  receiveStream(incoming: IncomingStream, from: From): void {
+    this.#deliverStreams()
+    if (!this.listeners.has(incoming.file ? 'file' : 'stream') && this.#streams.length >= WAITING_STREAMS_MAX)
+      return incoming.stream.refuse('too-many-waiting')
+    incoming.stream.accept()
+    this.#streams.push({ incoming, from })
+    this.#deliverStreams()
+  }
+
+  /** Also forgets the streams and offers that their senders gave up while they waited. */
+  #deliverStreams(): void {
+    for (const waiting of this.#streams.splice(0)) {
+      const { incoming, from } = waiting
+      const { stream, file } = incoming
+      if (stream.hasFailed) stream.reset()
+      else if (!this.listeners.has(file ? 'file' : 'stream')) this.#streams.push(waiting)
+      else if (file) this.listeners.emit('file', file, { from })
+      else this.listeners.emit('stream', stream, { from })
+    }
+  }
+
+  #deliverWaiting(): void {
+    this.#deliverStreams()
+    this.#deliverMessages()
+  }
+
+  #deliverMessages(): void {
+    if (this.#isDelivering) return
+    this.#isDelivering = true
+    for (const waiting of this.#waiting) {
+      if (!this.listeners.has('message')) break
+      // The application may have opened the channel with its schema only after the message came.
+      if (waiting.schema !== this.schema) this.#check(waiting)
+      if (waiting.checked === undefined) break
+      if (!this.#waiting.has(waiting)) continue
+      this.#remove(waiting)
+      this.#deliver(waiting.message, waiting.checked.value)
+    }
+    if (!this.listeners.has('message')) for (const waiting of this.#inWindow) this.#keep(waiting)
+    this.#isDelivering = false
+  }
+
+  #deliver(message: ChannelMessage<From>, value: unknown): void {
+    const { from, via, values, handling } = message
+    handling.accept()
+    const results = this.listeners.emit('message', value, {
+      from,
+      via,
+      id: toBase64url(values[1] as Uint8Array),
+    })
+    const isRequest = values.length >= 4
+    if (!isRequest && !results.some(isThenable)) return handling.finish()
+    this.#port.busy.add(handling)
+    void Promise.all(results).then((results) => {
+      this.#port.busy.delete(handling)
+      handling.finish()
+      if (isRequest) this.#port.reply(message, results)
+    })
+  }
+}
+
+interface Validation {
+  readonly value?: unknown
+  readonly issues?: unknown
+}
+
+/** A schema that throws is a bug in the application. It is reported, and the message counts as invalid. */
+function validate(schema: Schema<unknown> | undefined, value: unknown): Validation | Promise<Validation> {
+  if (schema === undefined) return { value }
+  const failed = (error: unknown) => ({ issues: report(error) })
+  try {
+    const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
+    return isThenable(result) ? Promise.resolve(result as PromiseLike<Validation>).catch(failed) : result
+  } catch (error) {
+    return failed(error)
+  }
+}
+
+function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
+  const max = reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
+  if (length > max)
+    throw new WaypostError('too-large', `${what}: the message has ${length} bytes; ${max} are allowed`)
+}
+
+/** The lowest bit of the first byte tells the receiving tab whether to pass the message on to its other tabs. */
+function newMessageId(isForAllTabs: boolean): Uint8Array {
+  const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
+  id[0] = ((id[0] as number) << 1) | Number(isForAllTabs)
+  return id
+}
+
+function checkSendOptions(what: string, options: MailOptions, more: readonly string[] = []): void {
+  checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
+  checkDuration(`${what}: ttlMs`, options.ttlMs, TTL_MAX_MS)
+  checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
+  const { signal } = options
+  if (signal?.aborted) throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })
+}

@@ -1,0 +1,122 @@
+// The parts of a room, or of the client, that channels use, and the messages that pass between them.
+
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { SendOptions, To, Via } from '../api.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Handling } from '../link/peer-link.ts'
+import type { PeerStream } from '../streams/stream.ts'
+
+export interface OwnerSendOptions extends SendOptions {
+  readonly to?: To
+  /** The message waits neither for earlier room-wide ones nor for a slow listener. */
+  readonly isUnordered?: boolean
+}
+
+export interface ChannelOwner {
+  /** Each message begins with it: the room's name, or '' for the client. */
+  readonly room: string
+  /** Sends to one peer. Without `to`, sends to everyone in the room. Resolves with the way that the message took. */
+  send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array): Promise<Via>
+  /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
+  tabOf(to: To): Endpoint
+  /** Throws `not-allowed` if the user may not send on these channels. */
+  checkRight(to: To | undefined): void
+  /** Returns the tabs that get a file for everyone. Throws if we cannot know who they are. */
+  audience(): readonly Endpoint[]
+  /** The message was rejected, because too many already wait for a listener. */
+  overflowed?(message: ReceivedMessage): void
+  openStream(tab: Endpoint): Promise<PeerStream>
+  dropped(reason: DropReason): void
+}
+
+/** For private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
+export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
+  return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
+}
+
+/**
+ * Wraps a `Handling`. The promise resolves to true when a listener has handled the message, and to false if it is refused. A message that
+ * only waits for a listener is finished without having been accepted, and that does not count.
+ */
+export function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
+  const { promise, resolve } = Promise.withResolvers<boolean>()
+  let isWithListener = false
+  const handling: Handling = {
+    accept() {
+      isWithListener = true
+      inner.accept()
+    },
+    refuse(reason) {
+      resolve(false)
+      inner.refuse(reason)
+    },
+    finish() {
+      if (isWithListener) resolve(true)
+      inner.finish()
+    },
+  }
+  return [handling, promise]
+}
+
+export interface ReceivedMessage {
+  readonly tab: Endpoint
+  readonly room: string
+  /** The values after the room's name: see `Channels`. */
+  readonly values: readonly unknown[]
+  /** Set for the reliable messages of a room. */
+  readonly position: Position | undefined
+  readonly via: Via
+  readonly size: number
+  readonly handling: Handling
+}
+
+export interface ChannelMessage<From> extends ReceivedMessage {
+  readonly from: From
+}
+
+/** Returns undefined if the bytes are no message. */
+export function decodeMessage(
+  tab: Endpoint,
+  bytes: Uint8Array,
+  via: Via,
+  handling: Handling,
+): ReceivedMessage | undefined {
+  const all = tryDecodeCbor(bytes)
+  const position = isPosition(all[0]) ? all[0] : undefined
+  const [room, ...values] = position === undefined ? all : all.slice(1)
+  return typeof room === 'string'
+    ? { tab, room, values, position, via, size: bytes.length, handling }
+    : undefined
+}
+
+/** Returns no values if the bytes are malformed. */
+export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
+  try {
+    return decodeCbor(bytes)
+  } catch (error) {
+    if (error instanceof WireError) return []
+    throw error
+  }
+}
+
+const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {
+  'not-in-room': 'not-a-member',
+  'not-allowed': 'not-allowed',
+  invalid: 'malformed',
+  overloaded: 'too-much-held',
+  unwanted: 'stranger',
+}
+
+/** Counts the message as dropped, and makes its sender fail. */
+export function reject(
+  owner: Pick<ChannelOwner, 'dropped'>,
+  { handling }: Pick<ReceivedMessage, 'handling'>,
+  reason: Rejection,
+): void {
+  owner.dropped(DROP_REASONS[reason])
+  handling.refuse(reason)
+}

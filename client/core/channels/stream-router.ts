@@ -1,0 +1,142 @@
+// The streams of a client, by link. Loaded when the first one is opened, here or by a peer.
+
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact } from '../api.ts'
+import { contactOf, type Endpoint, type WaypostStream } from '../base/types.ts'
+import type { ClientFeatures } from '../host/feature-host.ts'
+import type { Links } from '../link/links.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import { LinkStreams } from '../streams/link-streams.ts'
+import type { PeerStream } from '../streams/stream.ts'
+import type { Channels } from './channels.ts'
+import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
+
+/** How long `close()` waits for peers to learn that streams have ended. */
+const FAREWELL_MS = 1_000
+
+/** Streams of channels. Features have labels of their own. */
+const CHANNEL_STREAM = 'waypost/channel'
+
+export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
+
+export interface StreamsOwner {
+  readonly parts: { readonly identity: Pick<Endpoint, 'connectionId'> }
+  /** The receivers of streams by label. Streams with other labels are refused. */
+  readonly streamHandlers: Map<string, StreamHandler>
+  readonly links: Links
+  readonly features: Pick<ClientFeatures, 'shaper'> | undefined
+  readonly channels: Channels<Contact>
+  readonly views: ReadonlyMap<string, { receiveStream(from: Endpoint, incoming: IncomingStream): void }>
+  dropped(reason: DropReason): void
+}
+
+export class Streams {
+  readonly #owner: StreamsOwner
+  readonly #links = new Map<PeerLink, LinkStreams>()
+
+  constructor(owner: StreamsOwner) {
+    this.#owner = owner
+  }
+
+  openForChannel({ connectionId }: Endpoint): PeerStream {
+    const link = this.#owner.links.all.get(connectionId)
+    if (link === undefined) throw notConnectedError()
+    return this.open(CHANNEL_STREAM, link)
+  }
+
+  /** The channel accepts the stream, unless something on the way there refuses it. */
+  async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
+    const { views, links, channels, dropped } = this.#owner
+    let incoming: IncomingStream
+    try {
+      incoming = await receiveStream(stream)
+    } catch (error) {
+      if (error instanceof WaypostError) return // The stream broke off, and the opener knows why.
+      dropped('malformed')
+      return stream.refuse('malformed')
+    }
+    const view = views.get(incoming.room)
+    // A blocked peer gets the same answer as a stranger.
+    if (links.blocked.has(from.id) || !from.isMet) stream.refuse('not-a-member')
+    else if (view !== undefined) view.receiveStream(from, incoming)
+    else if (incoming.room !== '') stream.refuse('not-a-member')
+    else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
+    else channels.receiveStream(incoming, contactOf(from))
+  }
+
+  open(label: string, link: PeerLink): PeerStream {
+    link.connect()
+    return this.#of(link).open(label)
+  }
+
+  receive(link: PeerLink, message: Uint8Array): void {
+    if (link.isClosed) return // It ended while this code was loading.
+    this.#owner.features?.shaper?.moved(link, false, message.length)
+    this.#of(link).message(message)
+  }
+
+  count(link: PeerLink): number {
+    return this.#links.get(link)?.size ?? 0
+  }
+
+  /** The link has given up. Its streams fail. */
+  linkEnded(link: PeerLink): void {
+    this.#links.get(link)?.abandoned()
+    if (link.isClosed) this.#links.delete(link)
+  }
+
+  /** Ends the streams of a room. Resolves when the peers that can be reached know it. */
+  async closeRoom(room: string): Promise<void> {
+    await Promise.all(
+      [...this.#links].map(([link, streams]) => {
+        const known = streams.closeRoom(room)
+        return link.isReachable ? known : undefined
+      }),
+    )
+  }
+
+  /** Ends all streams. Resolves when the peers know, or after a second. Call it before the links close. */
+  async close(): Promise<void> {
+    const open = [...this.#links].filter(([link]) => link.isReachable)
+    let timer: ReturnType<typeof setTimeout> | undefined
+    const timeout = new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, FAREWELL_MS)
+    })
+    await Promise.race([Promise.all(open.map(([, streams]) => streams.farewell())), timeout])
+    clearTimeout(timer)
+    for (const streams of this.#links.values()) streams.close()
+    this.#links.clear()
+  }
+
+  #of(link: PeerLink): LinkStreams {
+    const known = this.#links.get(link)
+    if (known !== undefined) return known
+    const { parts, streamHandlers, dropped } = this.#owner
+    const streams = new LinkStreams(
+      { peer: link.id, even: parts.identity.connectionId < link.connectionId },
+      {
+        send: async (message) => {
+          const { length } = message
+          // One lost message would corrupt all streams of the link, so each stream has its own timeout instead.
+          await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
+          this.#owner.features?.shaper?.moved(link, true, length)
+        },
+        turn: (share, bytes) => this.#owner.features?.shaper?.turn(link, share, bytes),
+        isReachable: () => link.isReachable,
+        opened: (stream) => {
+          if (stream.label === CHANNEL_STREAM) return void this.#receiveForChannel(stream, link)
+          const handler = streamHandlers.get(stream.label)
+          if (handler === undefined) return stream.refuse('unwanted')
+          stream.accept()
+          handler(stream, link)
+        },
+        dropped,
+      },
+    )
+    this.#links.set(link, streams)
+    return streams
+  }
+}

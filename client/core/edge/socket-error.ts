@@ -1,0 +1,39 @@
+// The error that says why a room ended.
+
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { EndReason } from '../../../protocol/core/room/client/types.ts'
+
+export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
+  const known = cause instanceof WaypostError ? cause : undefined
+  const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
+  if (reason === 'unreachable' && isTemporary) return known
+  // With several edges, the refusal of one is not final.
+  if (reason === 'unreachable')
+    return new WaypostError('edge-unreachable', `could not connect to ${edge}`, {
+      cause,
+      ...(cause instanceof Error && { hint: cause.message }),
+    })
+  // The edge gives no pass, refuses this peer, or is no edge for this client. The cause says which.
+  if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && known && !isTemporary) return known
+  if (reason === 'no-pass' && cause instanceof Error)
+    return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {
+      cause,
+      hint: 'This failed on the device, not at the edge.',
+    })
+  const { code, message } = ENDS[reason] ?? {
+    code: 'not-allowed',
+    message: `the edge refused: ${reason}`,
+  }
+  return new WaypostError(code, `${message} (room '${room}')`, { cause })
+}
+
+/** All others are refusals of the edge, whose names say enough. */
+const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
+  left: { code: 'closed', message: 'the room was left' },
+  forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },
+  'room-full': { code: 'room-full', message: 'the room is full' },
+  'version-mismatch': {
+    code: 'version-mismatch',
+    message: 'the edge has another protocol version',
+  },
+}

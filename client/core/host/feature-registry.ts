@@ -1,0 +1,300 @@
+// Connects features to one client: creates the `FeatureHost` of each, and routes messages by feature name.
+
+import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
+import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Via } from '../api.ts'
+import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
+import { isStoredAsBlocked } from '../blocked-peers.ts'
+import { reject } from '../channels/messages.ts'
+import { Streams } from '../channels/stream-router.ts'
+import { clientOf, type WaypostClient } from '../client.ts'
+import { EdgeClock } from '../edge/edge-clock.ts'
+import { fetchFromEdge } from '../edge/edge-fetch.ts'
+import type { Identity } from '../identity/identity.ts'
+import { storageBelow } from '../identity/storage.ts'
+import type { Handling, PeerLink } from '../link/peer-link.ts'
+import type { AwayHandler, MessageOutlet } from './away-handler.ts'
+import { edgeDirectory } from './edge-directory.ts'
+import type { ClientFeatures, FeatureHost, HiddenRoom, StreamShaper } from './feature-host.ts'
+import { linkControl } from './link-control.ts'
+import type { MediaHandler } from './media-handler.ts'
+
+// Holds messages of tabs that only features have met. A link can be faster than the edge, so the
+// sender may see us in a room before we see the sender.
+
+interface HeldMessages {
+  readonly messages: [Uint8Array, Via, Handling][]
+  readonly timer: ReturnType<typeof setTimeout>
+  bytes: number
+}
+
+class EarlyMessages {
+  readonly #client: WaypostClient
+  readonly #held = new Map<PeerLink, HeldMessages>()
+
+  constructor(client: WaypostClient) {
+    this.#client = client
+  }
+
+  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
+    const held: HeldMessages = this.#held.get(from) ?? {
+      messages: [],
+      timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
+      bytes: 0,
+    }
+    this.#held.set(from, held)
+    held.bytes += bytes.length + LINK_OVERHEAD_BYTES
+    if (held.bytes > UNPROVEN_BYTES_MAX) reject(this.#client, { handling }, 'unwanted')
+    else held.messages.push([bytes.slice(), via, handling])
+  }
+
+  /** Delivers the messages if the application has met the tab. Otherwise rejects them. */
+  release(from: PeerLink): void {
+    const held = this.#held.get(from)
+    if (held === undefined) return
+    this.#held.delete(from)
+    clearTimeout(held.timer)
+    for (const [bytes, via, handling] of held.messages)
+      if (from.isMet) this.#client.receive(from, bytes, via, handling)
+      else reject(this.#client, { handling }, 'unwanted')
+  }
+
+  close(): void {
+    for (const link of this.#held.keys()) this.release(link)
+  }
+}
+
+interface Feature {
+  readonly peerHandlers: ((tab: Endpoint, isConnected: boolean) => void)[]
+  readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
+  readStatus: () => unknown
+  right?: 'mail' | 'dht'
+}
+
+/** Returns what the feature of this name may use of the client. Later calls return the same host. */
+export function hostOf(waypost: object, feature: string): FeatureHost {
+  const client = clientOf(waypost)
+  client.features ??= new FeatureRegistry(client)
+  return client.features.hostOf(feature)
+}
+
+/** For features that do not care which tab of a peer is connected. Calls the handler for the first tab and after the last. */
+export function perPeer(
+  handler: (peer: PeerId, isConnected: boolean) => void,
+): (tab: Endpoint, isConnected: boolean) => void {
+  const tabs = new Map<PeerId, number>()
+  return ({ id }, isConnected) => {
+    const before = tabs.get(id) ?? 0
+    const now = before + (isConnected ? 1 : -1)
+    if (now === 0) tabs.delete(id)
+    else tabs.set(id, now)
+    if (before === 0 || now === 0) handler(id, isConnected)
+  }
+}
+
+export class FeatureRegistry implements ClientFeatures {
+  away: AwayHandler | undefined
+  media: MediaHandler | undefined
+  shaper: StreamShaper | undefined
+  readonly #client: WaypostClient
+  readonly #early: EarlyMessages
+  readonly #hosts = new Map<string, FeatureHost>()
+  readonly #features = new Map<string, Feature>()
+  readonly #connected = new Set<PeerLink>()
+  readonly #linkHandlers: ((tab: Endpoint) => void)[] = []
+  readonly #moveHandlers: (() => void)[] = []
+  readonly #closeHandlers: (() => Promise<unknown>)[] = []
+  readonly #closing = new AbortController()
+  #failures: FeatureStatus['failures']
+  readonly #clock: EdgeClock
+
+  constructor(client: WaypostClient) {
+    this.#client = client
+    this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
+    this.#early = new EarlyMessages(client)
+    for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
+    if (client.isClosed) this.abort() // The code of the features was still loading.
+  }
+
+  hostOf(name: string): FeatureHost {
+    const host = this.#hosts.get(name) ?? this.#open(name)
+    this.#hosts.set(name, host)
+    return host
+  }
+
+  #open(name: string): FeatureHost {
+    const feature: Feature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
+    this.#features.set(name, feature)
+    const client = this.#client
+    const { parts, links } = client
+    const label = `waypost/${name}`
+    const key = parts.identity.featureKey ?? parts.suite.random(32)
+    const linkTo = (to: Endpoint | PeerId) =>
+      typeof to === 'string' ? links.find(to, name) : links.all.get(to.connectionId)
+    return {
+      self: restrictedIdentity(parts.identity),
+      secret: (use) => parts.suite.hash.hmac(key, utf8(JSON.stringify([name, parts.network, use]))),
+      isPersistent: parts.isPersistent,
+      network: parts.network,
+      suite: parts.suite,
+      clock: this.#clock,
+      signal: this.#closing.signal,
+      onClose: (save) => void this.#closeHandlers.push(save),
+      onPeer: (handler) => {
+        feature.peerHandlers.push(handler)
+        for (const link of this.#connected) handler(link, true)
+      },
+      send: async (to, bytes, { reliable = true, priority = 'normal', mayHandshake = false } = {}) => {
+        const link = linkTo(to)
+        if (!link?.isReachable && !(mayHandshake && link?.via)) throw unreachable(to)
+        const message = encodeFeatureMessage({ feature: name, bytes })
+        if (reliable) await link.send('service', message, { priority })
+        else link.sendDatagram(message)
+      },
+      onMessage: (handler) => void feature.messageHandlers.push(handler),
+      openStream: (to, { share = 'bulk' } = {}) => {
+        const link = linkTo(to)
+        if (link === undefined) throw unreachable(to)
+        client.streams ??= new Streams(client)
+        return Object.assign(client.streams.open(label, link), { share })
+      },
+      onStream: (handler) =>
+        void client.streamHandlers.set(label, (stream, from) =>
+          this.#allows(feature, from) ? handler(stream, from) : stream.reset(),
+        ),
+      requireRight: (right) => {
+        feature.right = right
+      },
+      shapeStreams: (shaper) => {
+        this.shaper = shaper
+      },
+      canReach: (peer) => linkTo(peer) !== undefined,
+      isBlocked: (peer) => links.blocked.has(peer),
+      onAway: (handler) => this.#deliverBy(handler),
+      onMedia: (handler) => {
+        if (this.media !== undefined) throw new RangeError('onMedia: another feature makes calls already')
+        this.media = handler
+        return (room) => client.views.get(room)
+      },
+      joinRoom: (name, timeoutMs) => joinHidden(client, name, timeoutMs),
+      get allOpen() {
+        return client.loadFeatures()
+      },
+      storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
+      fetch: (path, init) => fetchFromEdge(parts.edges.current, path, init),
+      dropped: client.dropped,
+      reportFailure: (activity) => (error) => this.#countFailure(`${name}: ${activity}`, error),
+      showStatus: (read) => {
+        feature.readStatus = read
+      },
+      edges: edgeDirectory(parts.edges, (handler) => void this.#moveHandlers.push(handler)),
+      links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
+    }
+  }
+
+  #allows({ right }: Feature, { connectionId }: Endpoint): boolean {
+    if (right === undefined) return true
+    const { links } = this.#client
+    const link = links.all.get(connectionId)
+    const access = link?.featureAccess
+    // No room states the rights of a tab that only a circuit has reached, or that the application met with a key of its own.
+    const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isMet || !links.hasSeenRights
+    if (!isAllowed) this.#client.dropped('not-allowed')
+    return isAllowed
+  }
+
+  #countFailure(activity: string, error: unknown): undefined {
+    if (this.#closing.signal.aborted) return
+    const count = (this.#failures?.[activity]?.count ?? 0) + 1
+    this.#failures = { ...this.#failures, [activity]: { count, last: String(error) } }
+  }
+
+  #deliverBy(handler: AwayHandler): MessageOutlet {
+    if (this.away !== undefined) throw new RangeError('onAway: another feature delivers messages already')
+    this.away = handler
+    const client = this.#client
+    return {
+      deliver: ({ from, data, via }) => client.receiveMail({ id: from, connectionId: from }, data, via),
+      isBlocked: (peer) => isStoredAsBlocked(client, peer),
+      report: (receipt) => client.channels.receiptCame(receipt),
+    }
+  }
+
+  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
+    if (this.#closing.signal.aborted) handling.refuse('unwanted')
+    else this.#early.hold(from, bytes, via, handling)
+  }
+
+  /** Tells all features if a tab connected or disconnected. */
+  linkChanged(link: PeerLink): void {
+    if (link.isMet) this.#early.release(link)
+    for (const handler of this.#linkHandlers) handler(link)
+    const isConnected = isForFeatures(link) && !link.isClosed
+    if (this.#connected.has(link) === isConnected) return
+    if (isConnected) this.#connected.add(link)
+    else this.#connected.delete(link)
+    for (const { peerHandlers } of this.#features.values())
+      for (const handler of peerHandlers) handler(link, isConnected)
+  }
+
+  receive(from: Endpoint, message: Uint8Array): void {
+    const decoded = tryDecodeFeatureMessage(message)
+    if (decoded === undefined) return this.#client.dropped('malformed')
+    const feature = this.#features.get(decoded.feature)
+    if (feature === undefined || !this.#allows(feature, from)) return
+    const bytes = decoded.bytes.slice()
+    for (const handler of feature.messageHandlers) handler(from, bytes)
+  }
+
+  get status(): FeatureStatus {
+    const entries = [...this.#features].map(([name, { readStatus }]) => [name, readStatus()] as const)
+    const all = [...entries, ['failures', this.#failures] as const]
+    return Object.fromEntries(all.filter(([, status]) => status !== undefined)) as FeatureStatus
+  }
+
+  edgeMoved(): void {
+    for (const handler of this.#moveHandlers) handler()
+  }
+
+  abort(): void {
+    this.#early.close()
+    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#closeHandlers.map((save) => save()))
+  }
+}
+
+function joinHidden(client: WaypostClient, name: string, timeoutMs?: number): HiddenRoom {
+  const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
+  room.start()
+  return room
+}
+
+/** Features use only direct paths to a tab that the application has not met, so that they cost the edge nothing. */
+function isForFeatures({ isReachable, isMet, via }: PeerLink): boolean {
+  return isReachable && (isMet || via === 'direct')
+}
+
+function restrictedIdentity({ id, bytes, session, connectionId, key }: Identity): FeatureHost['self'] {
+  const sign = async (context: Uint8Array, message: Uint8Array) => {
+    if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
+      throw new RangeError('sign: this context belongs to the core; give the feature a context of its own')
+    return key.sign(context, message)
+  }
+  return { id, bytes, session, connectionId, key: { publicKey: key.publicKey, sign } }
+}
+
+function unreachable(to: Endpoint | PeerId): WaypostError {
+  return new WaypostError(
+    'peer-unreachable',
+    `the peer ${typeof to === 'string' ? to : to.id} is not connected`,
+  )
+}

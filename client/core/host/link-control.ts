@@ -1,0 +1,121 @@
+// Implements `LinkControl`: what features can see and do of a client's links.
+
+import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { WaypostClient } from '../client.ts'
+import { Circuit } from '../link/circuit.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import type { ActiveRoom } from '../room/active-room.ts'
+import { keepingLinks, SelectiveRoom } from '../room/selective-room.ts'
+import type { Connector } from '../webrtc/direct-path.ts'
+import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
+
+export function linkControl(
+  client: WaypostClient,
+  feature: string,
+  onChange: LinkControl['onChange'],
+): LinkControl {
+  const { parts, links } = client
+  const find = ({ id, connectionId }: Endpoint) => {
+    const link = links.all.get(connectionId)
+    return link?.id === id ? link : undefined
+  }
+  return {
+    get canConnect() {
+      return parts.notDirect === undefined
+    },
+    get isReachable() {
+      return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
+    },
+    get isEdgeClosed() {
+      return links.hasSeenRights || parts.edges.client.tokens !== undefined
+    },
+    get all() {
+      return [...links.all.values()].map((link) => viewOf(link, client))
+    },
+    of: (tab) => {
+      const link = typeof tab === 'string' ? links.of(tab) : find(tab)
+      return link && viewOf(link, client)
+    },
+    onChange,
+    connect: (tab) => find(tab)?.connect(),
+    meet: (tab) => find(tab) && links.meet(tab),
+    connectWith: (connector) => connectWith(client, connector),
+    close: (tab) => {
+      const link = find(tab)
+      if (link !== undefined && !link.isMet) links.end(link)
+    },
+    limit: async (connections) => {
+      const direct = await links.loadDirect()
+      if (direct !== undefined) direct.featureLinksMax = connections
+    },
+    openCircuit: (tab, carry) => {
+      // A carrier can forge signals and drop records, so it must not get between peers that have a path.
+      const known = links.all.get(tab.connectionId)
+      const isTaken = known !== undefined && (known.id !== tab.id || known.via !== undefined)
+      if (isTaken || links.blocked.has(tab.id) || tab.connectionId === parts.identity.connectionId)
+        return undefined
+      return new Circuit(tab, carry, parts, links)
+    },
+    get datagramAtMs() {
+      return Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs))
+    },
+    get messageAtMs() {
+      return links.messageAtMs
+    },
+    get hasCall() {
+      return client.features?.media?.hasCall() === true
+    },
+    // If the download fails, a call must not reveal the address of a client with `relayOnly`.
+    rtcConfiguration: async () =>
+      (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
+    joinRoom: (options) => new SelectiveRoom(options, client),
+    deliveries: links.counts,
+    get rooms() {
+      const joined = [...client.rooms.values()].filter(
+        ({ connection }) => connection.machine.address !== undefined,
+      )
+      return joined.map((room) => roomLinks(room, client, feature))
+    },
+  }
+}
+
+async function connectWith({ parts, links }: WaypostClient, connector: Connector): Promise<void> {
+  if (parts.notDirect === 'no-webrtc') parts.notDirect = undefined
+  const direct = await links.loadDirect()
+  if (direct !== undefined) direct.connector = connector
+}
+
+function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostClient): LinkView {
+  const { isReachable, isConnecting, roundTripMs, connectionId } = link
+  const isInRoom = [...rooms.values()].some(({ connection }) => connection.machine.roster.of(connectionId))
+  const isPersistent = [...connections].some(
+    (each) => keepingLinks.has(each) && each.machine.roster.of(connectionId),
+  )
+  return {
+    tab: link,
+    isReachable,
+    isConnecting,
+    roundTripMs,
+    heardAtMs: links.direct?.heardAtMs(link),
+    isUsed: link.isMet || isInRoom || isPersistent || (streams?.count(link) ?? 0) > 0,
+  }
+}
+
+function roomLinks({ name, connection }: ActiveRoom, { links }: WaypostClient, feature: string): RoomLinks {
+  const { machine } = connection
+  return {
+    name,
+    links: [...links.all.values()].flatMap((link) => {
+      const { connectionId } = link
+      const member = machine.canReach(connectionId) ? machine.roster.of(connectionId) : undefined
+      if (member === undefined) return []
+      const { id: peer, roundTripMs } = link
+      return [{ peer, address: member.address, via: link.isReachable ? link.via : undefined, roundTripMs }]
+    }),
+    sendToEdge: (bytes) => {
+      machine.outgoing.push(encodeFeatureMessage({ feature, bytes }), true)
+      connection.dispatch({ kind: 'endOfTurn' })
+    },
+  }
+}

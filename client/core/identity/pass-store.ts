@@ -1,0 +1,34 @@
+// Passes that an identity keeps on its device, so that its next page need not ask for one.
+
+import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import type { Storage } from './storage.ts'
+
+export interface HeldPass {
+  readonly pass: string
+  /** By our clock. */
+  readonly untilMs: number
+}
+
+export class PassStore {
+  readonly #storage: Pick<Storage, 'get' | 'commit'>
+
+  constructor(storage: Pick<Storage, 'get' | 'commit'>) {
+    this.#storage = storage
+  }
+
+  /** `edge` names the edge and the network. Resolves to undefined if there is no pass that is still good. */
+  async get(edge: string): Promise<HeldPass | undefined> {
+    // The storage is only a cache here: if it fails, the client asks the edge for a new pass.
+    const bytes = await this.#storage.get(`pass ${edge}`).catch(() => undefined)
+    const [until = '', pass = ''] = new TextDecoder().decode(bytes).split(' ')
+    const untilMs = Math.min(Number(until), Date.now() + PASS_LIFETIME_MS)
+    return Date.now() < untilMs ? { pass, untilMs } : undefined
+  }
+
+  /** If the device cannot store it, the next page asks the edge for a new pass. */
+  set(edge: string, held: HeldPass | undefined): void {
+    const value = held && utf8(`${held.untilMs} ${held.pass}`)
+    this.#storage.commit(new Map([[`pass ${edge}`, value]])).catch(() => {})
+  }
+}

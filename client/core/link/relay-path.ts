@@ -1,0 +1,65 @@
+// The path to a peer through a relay: a room at the edge, or a circuit through a third peer.
+
+import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
+import type { RoomClientInput } from '../../../protocol/core/room/client/types.ts'
+import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import { bothEnds, type Path } from '../base/path.ts'
+
+/** The part of a room that a link uses. A circuit through a peer implements it too. */
+export interface Relay {
+  readonly name: string
+  readonly network: string
+  /** The first handshake message, if all members received it together with our join. */
+  readonly sentHello: Hello | undefined
+  readonly machine: { readonly roster: Pick<Roster, 'access'> }
+  /** Returns undefined if the member cannot be reached through this relay right now. */
+  pathTo(connectionId: string): RelayPath | undefined
+  dispatch(input: RoomClientInput): void
+  /** See `Path.expect`. */
+  expect?(record: Promise<unknown>): void
+}
+
+/** A path through a room, from this client's place in it to a member's. */
+export class RelayPath implements Path {
+  readonly via = 'relay'
+  readonly #room: Relay
+  readonly #to: string
+  readonly #ours: MemberAddress
+  readonly #theirs: MemberAddress
+
+  constructor(room: Relay, ours: MemberAddress, member: KnownMember) {
+    this.#room = room
+    this.#to = member.connectionId
+    this.#ours = ours
+    this.#theirs = { address: member.address, session: member.session }
+  }
+
+  /** True if both ends are where they were. If one has moved, another path is needed. */
+  isSameAs(path: RelayPath | undefined): boolean {
+    if (path === undefined) return false
+    return path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
+  }
+
+  binding(role: Role): Binding {
+    const { network, name: room } = this.#room
+    return { kind: 'relay', network, room, ...bothEnds(role, this.#ours, this.#theirs) }
+  }
+
+  get sentHello(): Hello | undefined {
+    return this.#room.sentHello
+  }
+
+  send(_channel: ChannelName, payload: Uint8Array): void {
+    this.#room.dispatch({ kind: 'relay', to: this.#to, payload })
+  }
+
+  expect(record: Promise<unknown>): void {
+    this.#room.expect?.(record)
+  }
+
+  /** A room may lose and repeat what it relays. The link sends it again. */
+  giveUp(): void {}
+}

@@ -1,0 +1,590 @@
+// The `Room` that applications get. It decides nothing about members by itself: it is a view of the membership machine
+// (protocol/core/room/membership/machine.ts), and leaves the order and repair of messages to ../room/room-delivery.ts.
+//
+// A received message passes three stations: `#admit` waits until its sender is a member, the inbox waits until it is the next in order, and
+// `#deliver` hands it to its channel.
+
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
+import {
+  type MembershipEffect,
+  type MembershipInput,
+  MembershipMachine,
+  type Reach,
+} from '../../../protocol/core/room/membership/machine.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact, Peer, PeerState, Room, RoomEvents, RoomState, To, Via } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
+import { loadPersistently } from '../base/lazy-code.ts'
+import { Listeners } from '../base/listeners.ts'
+import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
+import { checkOptions } from '../base/options.ts'
+import { contactOf, type Endpoint } from '../base/types.ts'
+import { Channels, isReservedChannel } from '../channels/channels.ts'
+import {
+  type ChannelOwner,
+  type OwnerSendOptions,
+  type ReceivedMessage,
+  reject,
+} from '../channels/messages.ts'
+import type { IncomingStream } from '../channels/transfers.ts'
+import type { ClientFeatures } from '../host/feature-host.ts'
+import type { Links } from '../link/links.ts'
+import type { PeerStream } from '../streams/stream.ts'
+import type { ActiveRoom, RoomObserver } from './active-room.ts'
+import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
+import type { RosterPresence } from './roster-presence.ts'
+
+// A member of a room, as the application sees it.
+
+/** Made anew with each change, so that React sees the change. The way to the peer is always as of now. */
+class RoomPeer<Presence extends object> implements Peer<Presence> {
+  declare readonly id: string
+  declare readonly userId?: Contact['userId']
+  declare readonly claims?: Contact['claims']
+  readonly connectionId: string
+  readonly state: PeerState
+  readonly presence: Partial<Presence>
+  readonly #links: Links
+  readonly #access: Endpoint['access']
+
+  constructor(tab: Endpoint, state: PeerState, presence: Partial<Presence>, links: Links) {
+    Object.assign(this, contactOf(tab))
+    this.connectionId = tab.connectionId
+    this.state = state
+    this.presence = presence
+    this.#links = links
+    this.#access = tab.access
+  }
+
+  /** True if the tab's user or rights have changed since the peer was made. */
+  isOutdated({ access }: Endpoint): boolean {
+    return this.#access?.user !== access?.user || this.#access?.denied !== access?.denied
+  }
+
+  get via(): Via | undefined {
+    const link = this.#links.all.get(this.connectionId)
+    // Without a relay, a link keeps trying a direct path that has fallen silent.
+    return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
+  }
+
+  get roundTripMs(): number | undefined {
+    return this.#links.all.get(this.connectionId)?.roundTripMs
+  }
+}
+
+// Checks and merges changes of our own presence.
+
+/** Bytes of a presence. It is sent whole with each change, and fits into the room's roster. Above this: `too-large`. */
+const PRESENCE_BYTES_MAX = 960
+
+/** Throws if the result is no presence, or too large. */
+export function mergePresence<Presence extends object>(
+  value: Partial<Presence>,
+  changes: Partial<Presence>,
+): Partial<Presence> {
+  if (typeof changes !== 'object' || changes === null) throw new TypeError('presence must be an object')
+  const merged = { ...value, ...changes }
+  const size = encodeCbor([merged], 'presence').length
+  if (size > PRESENCE_BYTES_MAX)
+    throw new WaypostError(
+      'too-large',
+      `presence has ${size} bytes; at most ${PRESENCE_BYTES_MAX} are allowed`,
+    )
+  return merged
+}
+
+/** A page whose timers still run this long after `pagehide` has been restored. */
+const PAGE_GONE_MS = 1_000
+
+export interface RoomClient extends DeliveryClient {
+  readonly features: ClientFeatures | undefined
+  /** The last version that a presence of this client had. It also grows across joins, because members may remember an earlier one. */
+  presenceVersion: number
+  loadFeatures(): Promise<ClientFeatures | undefined>
+  openStream(tab: Endpoint): Promise<PeerStream>
+}
+
+interface Member<Presence extends object> {
+  readonly tab: KnownMember
+  peer: RoomPeer<Presence>
+  heardAtMs: number
+}
+
+/** A message, stream or call that needs its sender to be a member. */
+interface Arrival {
+  readonly from: Endpoint
+  readonly bytes: number
+  /** True if the application must see the sender's `join` first. */
+  readonly followsJoin: boolean
+  proceed(): void
+  refuse(reason: Rejection): void
+}
+
+export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
+  /** The object that the application gets. */
+  readonly api: Room<Presence>
+  readonly room: string
+  readonly delivery: RoomDelivery
+  readonly #active: ActiveRoom
+  readonly #client: RoomClient
+  readonly #machine = new MembershipMachine<Arrival>()
+  readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
+    this.#machine,
+    (effect) => this.#perform(effect),
+  )
+  readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
+  /** Everyone whom the machine knows, in any state. */
+  readonly #members = new Map<string, Member<Presence>>()
+  /** The members that the application has been told about. */
+  readonly #listed = new Set<Member<Presence>>()
+  #peers: readonly Peer<Presence>[] | undefined
+  readonly #listeners = new Listeners<RoomEvents<Presence>>('room', [
+    'join',
+    'leave',
+    'update',
+    'missed',
+    'media',
+    'state',
+  ])
+  readonly #channels = new Channels<Peer<Presence>>(this)
+  #presence: Partial<Presence> = {}
+  #version = 0
+  /** Undefined until the room has been large. */
+  #roster: Promise<RosterPresence | undefined> | undefined
+  #isExcluded: (tab: Endpoint) => boolean = () => false
+  #hasMissedVisitor = false
+  #state: RoomState | 'joining' = 'joining'
+
+  constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
+    this.room = active.name
+    this.#active = active
+    this.#client = client
+    this.delivery = new RoomDelivery(active.connection, client, {
+      receive: (message) => this.receive(message),
+      deliver: (message) => this.#deliver(message),
+      missed: (member) => this.#missed(member),
+    })
+    this.#setPresence(presence)
+    this.api = this.#makeApi()
+  }
+
+  #makeApi(): Room<Presence> {
+    const view = this
+    const close = () => this.close()
+    return {
+      name: this.room,
+      get state() {
+        return view.#state as RoomState
+      },
+      get peers() {
+        view.#peers ??= [...view.#listed].map(({ peer }) => peer)
+        return view.#peers
+      },
+      get presence() {
+        return view.#presence
+      },
+      updatePresence: (changes) => {
+        this.#setPresence(changes)
+        this.#dispatch({ kind: 'ownPresenceChanged' })
+      },
+      channel: (name, options) => this.#channels.open(name, options),
+      addMedia: (stream, options = {}) => {
+        checkOptions('addMedia', options, ['to'])
+        const { to } = options
+        const sharing = this.#client.loadFeatures().then((all) => all?.media?.share(this, stream, to))
+        return () => void sharing.then((end) => end?.())
+      },
+      on: (event, listener) => {
+        queueMicrotask(() => this.#hasMissedVisitor && this.#missed())
+        return this.#listeners.add(event, listener)
+      },
+      close,
+      [Symbol.asyncDispose]: close,
+    }
+  }
+
+  // ---- what the room's connection reports ------------------------------------------------------------------------------
+
+  arrived(tab: KnownMember): void {
+    const { links } = this.#client
+    const member = tab.connectionId
+    // A lying edge can give a tab the session of another peer's link.
+    if (this.#state === 'closed' || this.#isHidden(tab) || links.all.get(member)?.id !== tab.id) return
+    this.#members.set(member, { tab, peer: new RoomPeer(tab, 'connected', {}, links), heardAtMs: 0 })
+    this.delivery.added(tab)
+    this.#dispatch({ kind: 'arrived', member, reach: reachOf(tab) })
+    this.linkChanged(member)
+    this.#readRoster(tab)
+    this.#client.features?.media?.membersChanged()
+  }
+
+  departed(tab: KnownMember, departure: Departure): void {
+    if (!this.#isMember(tab.connectionId)) return
+    this.delivery.removed(tab.connectionId, departure === 'left')
+    this.#channels.tabLeft(tab)
+    this.#dispatch({ kind: 'departed', member: tab.connectionId, hasLeft: departure === 'left' })
+    this.#client.features?.media?.membersChanged()
+  }
+
+  reachChanged(tab: KnownMember): void {
+    const reach = reachOf(tab)
+    this.delivery.reachChanged(tab.connectionId, reach)
+    this.#dispatch({ kind: 'reachChanged', member: tab.connectionId, reach })
+  }
+
+  returned(tab: KnownMember): void {
+    this.reachChanged(tab)
+    this.delivery.returned(tab.connectionId)
+  }
+
+  described(tab: KnownMember): void {
+    if (this.#members.get(tab.connectionId)?.peer.isOutdated(tab))
+      this.#dispatch({ kind: 'accessChanged', member: tab.connectionId })
+    this.#readRoster(tab)
+  }
+
+  /** Tells the roster whether a direct link keeps this member in the room. */
+  linkChanged(connectionId: string): void {
+    const { connection } = this.#active
+    const isLinked =
+      this.#isMember(connectionId) && this.#client.links.all.get(connectionId)?.isDirectAlive === true
+    if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
+      connection.dispatch({ kind: 'linked', connectionId, isLinked })
+  }
+
+  stateChanged(state: RoomState, error?: WaypostError): void {
+    const isFirst = this.#state === 'joining'
+    if (state === this.#state || this.#state === 'closed') return
+    this.#state = state
+    if (state === 'closed') this.#stop(error ?? this.#closedError())
+    else {
+      this.delivery.setOnline(state === 'joined')
+      this.#dispatch({ kind: state === 'joined' ? 'entered' : 'interrupted' })
+    }
+    if (isFirst) return
+    if (state === 'reconnecting') for (const tab of this.everyone) this.reachChanged(tab)
+    if (state === this.#state) this.#listeners.emit('state', state, error)
+  }
+
+  // ---- the membership machine ----------------------------------------------------------------------------------------
+
+  #dispatch(input: MembershipInput<Arrival>): void {
+    this.#runner.dispatch(input)
+    this.#endTurn()
+  }
+
+  #perform(effect: MembershipEffect<Arrival>): void {
+    if (effect.kind === 'release') return this.#admit(effect.message)
+    if (effect.kind === 'refuse') return effect.message.refuse(effect.reason)
+    if (effect.kind === 'publishPresence') return void this.#publish()
+    const member = this.#members.get(effect.member)
+    if (member === undefined) return // A listener has closed the room.
+    const { tab } = member
+    switch (effect.kind) {
+      case 'listed':
+      case 'join':
+      case 'update': {
+        const presence = lacks(tab, DENIED.presence) ? {} : effect.presence
+        member.peer = new RoomPeer(tab, effect.state, presence, this.#client.links)
+        this.#listed.add(member)
+        this.#peers = undefined
+        return void (effect.kind !== 'listed' && this.#listeners.emit(effect.kind, member.peer))
+      }
+      case 'leave':
+        this.#listed.delete(member)
+        this.#peers = undefined
+        return void this.#listeners.emit('leave', member.peer)
+      case 'silenced':
+        return this.delivery.forget(effect.member, this.#isHidden(tab))
+      case 'forgotten':
+        return void this.#members.delete(effect.member)
+      case 'evict':
+        return this.#active.connection.dispatch({ kind: 'forget', connectionId: effect.member })
+      case 'sendPresence':
+        return this.#sendPresence(tab, effect.as)
+    }
+  }
+
+  #isMember(connectionId: string): boolean {
+    return this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
+  }
+
+  #missed(connectionId?: string): void {
+    if (connectionId === undefined) {
+      // This can happen before `join()` resolves, so the event waits for its first listener.
+      this.#hasMissedVisitor = !this.#listeners.has('missed')
+      return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
+    }
+    const member = this.#members.get(connectionId)
+    if (member !== undefined && !lacks(member.tab, DENIED.send)) this.#listeners.emit('missed', member.peer)
+  }
+
+  /** Hides the tabs that the application has blocked or a feature has excluded, and shows the others again. */
+  refilter(isExcluded = this.#isExcluded): void {
+    this.#isExcluded = isExcluded
+    for (const tab of this.#active.members) {
+      if (this.#isHidden(tab)) {
+        this.departed(tab, 'revoked')
+        this.linkChanged(tab.connectionId)
+      } else if (!this.#isMember(tab.connectionId)) this.arrived(tab)
+    }
+  }
+
+  #isHidden(tab: Endpoint): boolean {
+    return this.#client.links.blocked.has(tab.id) || this.#isExcluded(tab)
+  }
+
+  // ---- presence ------------------------------------------------------------------------------------------------------
+
+  #setPresence(changes: Partial<Presence>): void {
+    this.#presence = mergePresence(this.#presence, changes)
+    this.#version = ++this.#client.presenceVersion
+  }
+
+  /** Presence is a message on the channel '': version, presence, and whether the sender asks for ours. */
+  #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'question'): void {
+    const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'question'], 'presence')
+    if (as === 'datagram') return this.#sendDatagram(member, bytes)
+    // Ahead of all messages, so that peers know our name when our first message comes.
+    this.delivery
+      .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
+      .catch(({ cause }) =>
+        this.#dispatch({ kind: 'presenceFailed', member, isAbsent: cause === 'not-in-room' }),
+      )
+  }
+
+  #receivePresence(message: ReceivedMessage): void {
+    const [, version, presence, isQuestion] = message.values
+    if (typeof version !== 'number' || typeof presence !== 'object') return reject(this, message, 'invalid')
+    message.handling.finish()
+    this.#dispatch({
+      kind: 'presence',
+      member: message.tab.connectionId,
+      version,
+      presence,
+      isQuestion: isQuestion === true,
+    })
+  }
+
+  /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
+  #readRoster(tab: KnownMember): void {
+    if (tab.metadata.length <= 1 || !this.#isMember(tab.connectionId)) return
+    void this.#openRoster().then((roster) => roster?.receive(tab, tab.metadata.subarray(1)))
+  }
+
+  async #publish(): Promise<void> {
+    await (await this.#openRoster())?.publish(encodeCbor([this.#version, this.#presence], 'presence'))
+  }
+
+  /** Resolves to undefined if the room closes before the code has loaded. */
+  #openRoster(): Promise<RosterPresence | undefined> {
+    const isClosed = () => this.#state === 'closed'
+    this.#roster ??= loadPersistently(() => import('./roster-presence.ts'), isClosed).then((code) =>
+      code?.openRosterPresence(this, this.#client.parts, this.#active.connection, this.#channels),
+    )
+    return this.#roster
+  }
+
+  // ---- receiving -----------------------------------------------------------------------------------------------------
+
+  receive(message: ReceivedMessage): void {
+    const [channel] = message.values
+    const isPresence = channel === ''
+    this.#admit({
+      from: message.tab,
+      bytes: message.size,
+      // Replies and our own channels do not wait, because a newcomer in a large room needs them to publish its presence.
+      followsJoin:
+        message.position !== undefined ||
+        (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
+      proceed: () =>
+        isPresence && !message.position ? this.#receivePresence(message) : this.delivery.receive(message),
+      refuse: (reason) => reject(this, message, reason),
+    })
+  }
+
+  /** Receives a request for repairs, or a status. */
+  receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
+    const proceed = () => this.delivery.receiveRepair(from, value)
+    this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
+  }
+
+  receiveStream(from: Endpoint, incoming: IncomingStream): void {
+    const refuse = (reason: Rejection) =>
+      incoming.stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member')
+    this.#admitContent(from, (peer) => this.#channels.receiveStream(incoming, peer), refuse)
+  }
+
+  receiveMedia(from: Endpoint, stream: MediaStream, ended: Promise<void>): void {
+    const emit = (peer: Peer<Presence>) => this.#listeners.emit('media', stream, { from: peer, ended })
+    this.#admitContent(from, emit, () => this.dropped('not-allowed'))
+  }
+
+  #admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
+    const proceed = () => {
+      const { tab, peer } = this.#members.get(from.connectionId) as Member<Presence>
+      if (lacks(tab, DENIED.send)) refuse('not-allowed')
+      else if (this.#isMember(tab.connectionId)) receive(peer)
+      else refuse('not-in-room')
+    }
+    this.#admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
+  }
+
+  /** A link can be faster than the edge, which says who is in the room, so the machine holds what comes too early. */
+  #admit(arrival: Arrival): void {
+    const { id, connectionId: member } = arrival.from
+    if (this.#state === 'closed') return arrival.refuse('not-in-room')
+    if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
+    const state = this.#machine.stateOf(member)
+    // If the edge has not told us about the sender, our socket may be dead.
+    if (state === undefined) this.#active.connection.dispatch({ kind: 'suspected' })
+    if (state === undefined || (state === 'arriving' && arrival.followsJoin))
+      this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
+    else if (this.#members.get(member)?.tab.id === id) arrival.proceed()
+    else arrival.refuse('not-in-room')
+  }
+
+  #deliver(message: ReceivedMessage): void {
+    const member = this.#members.get(message.tab.connectionId)
+    if (member === undefined) return reject(this, message, 'not-in-room')
+    if (this.#isHidden(member.tab)) return reject(this, message, 'unwanted')
+    // A member without the right may still answer requests, and ask for the key of presence.
+    const [channel] = message.values
+    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
+      return reject(this, message, 'not-allowed')
+    member.heardAtMs = nowMs()
+    this.#channels.receive({ ...message, from: member.peer })
+  }
+
+  overflowed({ tab, position }: ReceivedMessage): void {
+    // The sender of a room-wide message does not learn about one member's rejection, so the member's application has to.
+    if (position?.length === 3) this.#missed(tab.connectionId)
+  }
+
+  // ---- sending -------------------------------------------------------------------------------------------------------
+
+  get unsent(): number {
+    return this.#channels.unsent
+  }
+
+  checkRight(): void {
+    this.#active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
+  }
+
+  async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
+    if (this.#state === 'closed') throw this.#closedError()
+    const { links } = this.#client
+    links.messageAtMs = nowMs()
+    if (options.reliable === false) {
+      const tabs = to === undefined ? this.everyone : this.#tabsOf(to)
+      for (const { connectionId } of tabs) this.#sendDatagram(connectionId, bytes)
+      return links.all.get(tabs[0]?.connectionId ?? '')?.via ?? 'relay'
+    }
+    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    if (to === undefined) return this.delivery.sendAll(bytes, limits)
+    const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
+    // A peer's id can name several tabs. All get the message, and the first to confirm it is enough.
+    const sending = this.#tabsOf(to).map(({ connectionId }) =>
+      this.delivery[method](connectionId, bytes, limits),
+    )
+    return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+  }
+
+  #sendDatagram(connectionId: string, bytes: Uint8Array): void {
+    const link = this.#client.links.all.get(connectionId)
+    link?.connect()
+    link?.sendDatagram(bytes)
+  }
+
+  openStream(tab: Endpoint): Promise<PeerStream> {
+    return this.#client.openStream(tab)
+  }
+
+  get everyone(): readonly KnownMember[] {
+    return [...this.#members.values()].map(({ tab }) => tab).filter((tab) => this.#isMember(tab.connectionId))
+  }
+
+  audience(): readonly Endpoint[] {
+    if (this.#state === 'closed') throw this.#closedError()
+    const { everyone } = this
+    if (everyone.length > 0 || this.#state === 'joined') return everyone
+    const hint = "Send it again when `room.state` is 'joined'."
+    throw new WaypostError(
+      'edge-unreachable',
+      `the room '${this.room}' is reconnecting, so we do not know who is in it`,
+      { hint },
+    )
+  }
+
+  /** Of a peer's tabs, returns the reachable one that we heard from last. */
+  tabOf(to: To): Endpoint {
+    const rank = (tab: KnownMember) =>
+      reachOf(tab) === 'none' ? -1 : (this.#members.get(tab.connectionId)?.heardAtMs ?? 0)
+    return this.#tabsOf(to).reduce((best, tab) => (rank(tab) > rank(best) ? tab : best))
+  }
+
+  #tabsOf(to: To): readonly KnownMember[] {
+    if (this.#state === 'closed') throw this.#closedError()
+    const { id, connectionId } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint>
+    const member = this.#members.get(connectionId ?? '')
+    if (member !== undefined && this.#isMember(member.tab.connectionId)) return [member.tab]
+    const found = connectionId === undefined ? this.everyone.filter((tab) => tab.id === id) : []
+    if (found.length > 0) return found
+    if (typeof id !== 'string') throw new TypeError('`to` must be a peer or the id of a peer')
+    throw new WaypostError('peer-unreachable', `the peer ${id} is not in the room '${this.room}'`)
+  }
+
+  dropped(reason: DropReason): void {
+    this.#client.dropped(reason)
+  }
+
+  // ---- closing -------------------------------------------------------------------------------------------------------
+
+  /** The socket stays open until our last messages have arrived and `sending` has settled, for at most a second. */
+  async close(sending?: Promise<void>): Promise<void> {
+    if (this.#state === 'closed') return
+    this.#sayGoodbye()
+    // The name must be free before a `state` listener joins the room again.
+    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
+    this.stateChanged('closed')
+    await leaving
+  }
+
+  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence takes the goodbye back. */
+  pageHidden(): void {
+    this.#sayGoodbye()
+    setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
+  }
+
+  /** A direct link would keep us in the room for a member that the edge cannot tell about our leave. */
+  #sayGoodbye(): void {
+    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
+    for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // It fails only if the link is gone, which tells them too.
+  }
+
+  #stop(error: WaypostError): void {
+    this.#members.clear()
+    this.#listed.clear()
+    this.#peers = undefined
+    this.#runner.dispatch({ kind: 'close' })
+    queueMicrotask(() => this.#runner.stop())
+    this.delivery.stopReceiving()
+    void this.#roster?.then((roster) => roster?.close())
+    this.#channels.close(error)
+    this.#client.features?.media?.membersChanged()
+  }
+
+  #closedError(): WaypostError {
+    return new WaypostError('closed', `the room '${this.room}' is closed`)
+  }
+}
+
+function reachOf({ attendance, isLinked }: KnownMember): Reach {
+  if (attendance === 'present') return 'edge'
+  return isLinked ? 'link' : 'none'
+}

@@ -1,0 +1,212 @@
+// Presence in large rooms. The edge keeps it in the roster, encrypted with a key that members give each other. So a newcomer needs
+// a link to one member, not to all, to see everyone. Loaded when a room becomes large.
+
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact } from '../api.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Channels } from '../channels/channels.ts'
+import { type ReceivedMessage, tryDecodeCbor } from '../channels/messages.ts'
+import type { ClientParts } from '../client-parts.ts'
+import { UNACKNOWLEDGED } from '../link/peer-link.ts'
+import type { RoomConnection } from './room-connection.ts'
+
+/** The start of the key's hash, so a member cannot give a wrong key for an id. */
+const KEY_ID_BYTES = 8
+const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
+
+/** The first member makes the key. Others wait this long for it before they make their own. */
+const KEY_WAIT_MS = 3_000
+/** A member gets this long to give us a key before we ask another one. */
+const KEY_ANSWER_MS = 10_000
+/** If no member gave us a key, we ask again after this time. */
+const KEY_RETRY_MS = 5_000
+
+export interface RosterPresenceOwner {
+  /** True for one member of the room. */
+  readonly isFirst: boolean
+  isMember(tab: Endpoint): boolean
+  askForKey(tab: Endpoint, id: string): Promise<unknown>
+  publish(sealed: Uint8Array): void
+  /** A member's presence, decrypted. */
+  received(tab: Endpoint, presence: Uint8Array): void
+}
+
+interface RoomKey {
+  readonly id: Uint8Array
+  readonly bytes: Uint8Array
+  readonly aead: AeadKey
+}
+
+interface SealedPresence {
+  readonly tab: Endpoint
+  readonly sealed: Uint8Array
+}
+
+export class RosterPresence {
+  readonly #suite: Suite
+  readonly #self: Endpoint
+  readonly #owner: RosterPresenceOwner
+  readonly #keys = new Map<string, RoomKey>()
+  /** Ids of keys that a member is being asked for. */
+  readonly #asked = new Set<string>()
+  /** By connection: presences whose key we do not have yet. */
+  readonly #unread = new Map<string, SealedPresence>()
+  /** The same, for members that have failed to give us the key. They are asked again later. */
+  readonly #unanswered = new Map<string, SealedPresence>()
+  #retry: ReturnType<typeof setTimeout> | undefined
+  #isClosed = false
+  #presence: Uint8Array | undefined
+  #waiting: ReturnType<typeof setTimeout> | undefined
+  /** The key that we publish with. */
+  #own: RoomKey | undefined
+
+  constructor(suite: Suite, self: Endpoint, owner: RosterPresenceOwner) {
+    this.#suite = suite
+    this.#self = self
+    this.#owner = owner
+  }
+
+  /** The answer to a member that asks. */
+  keyOf(id: unknown): Uint8Array | undefined {
+    return this.#keys.get(String(id))?.bytes
+  }
+
+  /** Waits for a key, unless we are the one who makes it. */
+  async publish(presence: Uint8Array): Promise<void> {
+    this.#presence = presence
+    if (this.#own !== undefined) return this.#publish(this.#own)
+    if (this.#asked.size > 0 || this.#isClosed) return
+    if (this.#owner.isFirst) return this.#makeKey()
+    this.#waiting ??= setTimeout(() => this.#makeKey(), KEY_WAIT_MS)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    clearTimeout(this.#waiting)
+    clearTimeout(this.#retry)
+  }
+
+  async #makeKey(): Promise<void> {
+    if (this.#own === undefined) await this.#learn(this.#suite.random(SIZES.aeadKey))
+  }
+
+  /** Reads a member's presence from the roster, as soon as there is a key for it. */
+  async receive(tab: Endpoint, sealed: Uint8Array): Promise<void> {
+    this.#unanswered.delete(tab.connectionId)
+    this.#unread.delete(tab.connectionId)
+    if (sealed.length < SEALED_AT || this.#isClosed) return
+    const id = keyIdOf(sealed)
+    const key = this.#keys.get(id)
+    if (key !== undefined) return this.#open(key, { tab, sealed })
+    this.#unread.set(tab.connectionId, { tab, sealed })
+    if (this.#asked.has(id)) return
+    this.#asked.add(id)
+    const answer = await this.#owner.askForKey(tab, id).catch(() => undefined) // We ask again below.
+    this.#asked.delete(id)
+    const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
+    if (isKey && (await this.#learn(answer)) === id) return
+    const unread = this.#unread.get(tab.connectionId)
+    if (unread !== undefined && keyIdOf(unread.sealed) === id) {
+      this.#unread.delete(tab.connectionId)
+      this.#unanswered.set(tab.connectionId, unread)
+      if (!this.#isClosed) this.#retry ??= setTimeout(() => this.#askAgain(), KEY_RETRY_MS)
+    }
+    await this.#askNext(id)
+  }
+
+  #askAgain(): void {
+    this.#retry = undefined
+    const unanswered = [...this.#unanswered.values()]
+    this.#unanswered.clear()
+    for (const { tab, sealed } of unanswered) if (this.#owner.isMember(tab)) void this.receive(tab, sealed)
+  }
+
+  /** The member did not answer. Others may have the same key. */
+  async #askNext(id: string): Promise<void> {
+    const next = [...this.#unread.values()].find(({ sealed }) => keyIdOf(sealed) === id)
+    if (next !== undefined) await this.receive(next.tab, next.sealed)
+    else if (this.#presence !== undefined) await this.publish(this.#presence)
+  }
+
+  /** Returns the id of the key. If members made several keys, all go on with the one whose id is the least. */
+  async #learn(bytes: Uint8Array): Promise<string> {
+    const hash = await this.#suite.hash.sha256(bytes)
+    const key = { id: hash.slice(0, KEY_ID_BYTES), bytes, aead: await this.#suite.aead.key(bytes) }
+    const id = toBase64url(key.id)
+    this.#keys.set(id, key)
+    if (this.#own === undefined || id < toBase64url(this.#own.id)) {
+      this.#own = key
+      await this.#publish(key)
+    }
+    const unread = [...this.#unread.values(), ...this.#unanswered.values()].filter(
+      ({ sealed }) => keyIdOf(sealed) === id,
+    )
+    await Promise.all(unread.map(({ tab, sealed }) => this.receive(tab, sealed)))
+    return id
+  }
+
+  async #publish({ id, aead }: RoomKey): Promise<void> {
+    const presence = this.#presence
+    if (presence === undefined) return
+    const nonce = this.#suite.random(SIZES.nonce)
+    const sealed = await aead.seal(nonce, addressOf(this.#self), presence)
+    if (presence === this.#presence) this.#owner.publish(concat([id, nonce, sealed]))
+  }
+
+  async #open({ aead }: RoomKey, { tab, sealed }: SealedPresence): Promise<void> {
+    const nonce = sealed.slice(KEY_ID_BYTES, SEALED_AT)
+    const presence = await aead.open(nonce, addressOf(tab), sealed.slice(SEALED_AT))
+    if (presence !== undefined) this.#owner.received(tab, presence)
+  }
+}
+
+interface PresenceRoom {
+  readonly room: string
+  readonly everyone: readonly Endpoint[]
+  receive(message: ReceivedMessage): void
+}
+
+export function openRosterPresence<From extends Contact>(
+  room: PresenceRoom,
+  { suite, identity }: Pick<ClientParts, 'identity' | 'suite'>,
+  connection: RoomConnection,
+  channels: Channels<From>,
+): RosterPresence {
+  const keys = channels.openReserved('presence-key')
+  const mark = Uint8Array.of(connection.listener.proven === undefined ? 0 : PASSWORD_MARK)
+  const roster = new RosterPresence(suite, identity, {
+    get isFirst() {
+      return room.everyone.every(({ connectionId }) => identity.connectionId < connectionId)
+    },
+    isMember: ({ connectionId }) => connection.machine.roster.of(connectionId) !== undefined,
+    askForKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
+    publish: (sealed) => connection.dispatch({ kind: 'describe', metadata: concat([mark, sealed]) }),
+    received: (tab, bytes) => {
+      if (connection.machine.roster.of(tab.connectionId) === undefined) return
+      const values = ['', ...tryDecodeCbor(bytes).slice(0, 2)]
+      room.receive({
+        tab,
+        room: room.room,
+        values,
+        position: undefined,
+        via: 'relay',
+        size: bytes.length,
+        handling: UNACKNOWLEDGED,
+      })
+    },
+  })
+  keys.on('message', (id) => roster.keyOf(id))
+  return roster
+}
+
+function keyIdOf(sealed: Uint8Array): string {
+  return toBase64url(sealed.subarray(0, KEY_ID_BYTES))
+}
+
+/** Bound to the connection, so that the edge cannot show one member's presence as another's. */
+function addressOf({ id, connectionId }: Endpoint): Uint8Array {
+  return utf8(`${id} ${connectionId}`)
+}
