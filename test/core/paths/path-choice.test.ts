@@ -151,6 +151,30 @@ describe('path choice', () => {
     expect(pings()).toBe(0)
   })
 
+  it('path choice: does not ping the relay for an occasional message, even if the direct path seems to have slowed', () => {
+    const world = linked(60, 100)
+    const pings = countRelayPings(world)
+    setRoundTrips(world, 200, 200)
+    for (let message = 0; message < 10; message++) {
+      chat(world, 100)
+      world.after(COMPARE_EVERY_MS)
+    }
+    expect(pings()).toBe(0)
+  })
+
+  it.each([
+    [10, 0],
+    [60, 1],
+  ])('path choice: a new direct path of %i ms that beats the relay is compared %i times', (ms, times) => {
+    const world = new World()
+    const pings = countRelayPings(world)
+    setRoundTrips(world, ms, 100)
+    world.opens('relay')
+    world.opens('webrtc')
+    world.after(COMPARE_EVERY_MS)
+    expect(pings()).toBe(times)
+  })
+
   it('path choice: never pings the relay if the direct path is too fast to lose', () => {
     const world = linked(10, 2)
     const pings = countRelayPings(world)

@@ -23,13 +23,13 @@ export const MOVE_GAIN_MS = 10
 /** A link moves after the other path has won this many comparisons in a row. */
 export const MOVE_WINS = 3
 
-/** Time between comparisons: for a new path or after a win, while a move is likely or the relay is chosen, and otherwise. */
+/** Time between comparisons: after a win, on a busy link while a move is likely or the relay is chosen, and otherwise. */
 export const COMPARE_SOON_MS = 300
 export const COMPARE_OFTEN_MS = 2_000
 export const COMPARE_EVERY_MS = 30_000
 /**
- * Unless a move is likely, a link on WebRTC compares again only after it has carried this many messages. A comparison costs two relayed messages, so probing a quiet
- * link more often would cost more than relaying everything.
+ * Otherwise a link compares again only after it has carried this many messages. A comparison costs two relayed messages, so probing a
+ * quiet link more often would cost more than relaying everything.
  */
 export const COMPARE_AFTER_MESSAGES = 32
 /** A missing pong counts as this round trip. */

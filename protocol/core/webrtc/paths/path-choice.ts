@@ -52,6 +52,9 @@ export class PathChoice {
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
   /** Frames of the application since the last comparison began. */
   #messages = 0
+  #carriedAtMs = LONG_AGO
+  /** True if the last two of those frames came closer together than frequent comparisons would. */
+  #isBusy = false
   #second = { fromMs: LONG_AGO, bytes: 0 }
   #pausedUntilMs = LONG_AGO
   /** When something was sent on the chosen relay that has no answer yet. */
@@ -68,6 +71,8 @@ export class PathChoice {
   /** Counts data of the application, in either direction. */
   carried(bytes: number, nowMs: number): void {
     this.#messages++
+    this.#isBusy = nowMs - this.#carriedAtMs < COMPARE_OFTEN_MS
+    this.#carriedAtMs = nowMs
     if (nowMs - this.#second.fromMs >= 1_000) this.#second = { fromMs: nowMs, bytes: 0 }
     this.#second.bytes += bytes
     if (this.#second.bytes > BULK_BYTES_PER_SECOND) this.#pause(nowMs + COMPARE_OFTEN_MS)
@@ -162,7 +167,7 @@ export class PathChoice {
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
     // The share keeps a link from moving back and forth. The first choice does not need it.
-    const share = this.#comparisons < MOVE_WINS ? 0 : MOVE_GAIN
+    const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
     return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
   }
 
@@ -170,16 +175,17 @@ export class PathChoice {
   #dueAtMs(): number {
     if (this.#directMs === undefined) return NEVER
     if (this.#comparison !== undefined) return this.#comparedAtMs + COMPARE_TIMEOUT_MS
-    return Math.max(this.#pausedUntilMs, this.#comparedAtMs + this.#intervalMs(this.#directMs))
+    const intervalMs = this.#intervalMs(this.#directMs)
+    return intervalMs === NEVER ? NEVER : Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
   }
 
   #intervalMs(directMs: number): number {
     const isOnRelay = this.path === 'relay'
     if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) return NEVER
-    if (this.#wins > 0 || this.#comparisons < MOVE_WINS) return COMPARE_SOON_MS
+    if (this.#wins > 0 || this.#comparisons === 0) return COMPARE_SOON_MS
     if (this.#messages === 0) return NEVER
     const isMoveLikely = this.#otherWins({ webrtc: directMs, relay: this.#last?.relay ?? 0 })
-    if (isOnRelay || isMoveLikely) return COMPARE_OFTEN_MS
+    if (this.#isBusy && (isOnRelay || isMoveLikely)) return COMPARE_OFTEN_MS
     return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
