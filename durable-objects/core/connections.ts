@@ -3,16 +3,12 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { Members } from '../../protocol/core/room/server/machine.ts'
-import {
-  type Member,
-  packMember,
-  RECORD_VERSION,
-  unpackMember,
-} from '../../protocol/core/room/server/member.ts'
+import { type Member, packMember, RECORD_VERSION, unpackMember } from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 
 export interface Connection {
   readonly member: Member
@@ -34,6 +30,7 @@ export class Connections implements Members {
   readonly #ctx: DurableObjectState
   readonly #bySlot = new Map<number, Connection>()
   readonly #notes = new WeakMap<Member, string>()
+  readonly #lastSockets = new WeakMap<Member, WebSocket>()
 
   /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
   constructor(
@@ -103,6 +100,11 @@ export class Connections implements Members {
     return isRegion(region) ? region : ''
   }
 
+  payerOf(member: Member): Payer {
+    const socket = this.#lastSockets.get(member)
+    return socket && this.sockets.tagsOf(socket).payer
+  }
+
   /** Accepts the socket as the member's, and closes the one that it replaces. */
   add(member: Member, newcomer: Newcomer): Connection {
     const before = this.connectionOf(member)
@@ -150,6 +152,7 @@ export class Connections implements Members {
   #connect(member: Member, socket: WebSocket): Connection {
     const connection = { member, socket, unreadBytes: 0, queue: [], turn: 0, stale: false, record: undefined }
     this.#bySlot.set(slotOf(member.address), connection)
+    this.#lastSockets.set(member, socket)
     return connection
   }
 }

@@ -2,6 +2,7 @@
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
@@ -63,6 +64,8 @@ export interface ObservedRoom extends ConnectedObject {
   regionOf(member: Member): Region | ''
   /** Returns the member's note, also just after it has left. A member has one note. It survives hibernation, and holds the room's metrics. */
   noteOf(member: Member): string | undefined
+  /** Also known just after the member has left. */
+  payerOf(member: Member): Payer
   saveNote(member: Member, note: string): void
   /** Undefined on an open edge. */
   leaseOf(member: Member): Lease | undefined

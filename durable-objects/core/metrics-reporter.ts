@@ -4,6 +4,7 @@
 // Only an object that changes more than once a second waits, and the wait grows with the number of changes in its last report.
 
 import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
   METRICS_SERVICE,
   type SourceId,
@@ -27,9 +28,10 @@ const RETRY_MS = [1_000, 5_000]
 export class MetricsReporter {
   /** The reporting period. It is 0 if metrics are turned off, and then nothing is sent. */
   readonly everyMs: number
-  readonly #send: (state: SourceState) => Promise<void>
+  readonly #send: (state: SourceState, payer?: Payer) => Promise<void>
   readonly #read: () => SourceState
   #changes = 0
+  #payer: Payer
   #delayedUntilMs = 0
   #isSending = false
 
@@ -37,12 +39,17 @@ export class MetricsReporter {
   constructor(env: MetricsEnv, source: SourceId, read: () => SourceState) {
     const hasService = EdgeObject.features.some(({ services }) => services?.[METRICS_SERVICE])
     this.everyMs = hasService ? reportEveryMs(env) : 0
-    this.#send = (state) => bookkeeper<SourceService>(env, METRICS_SERVICE).report(source, state)
+    this.#send = (state, payer) =>
+      bookkeeper<SourceService>(env, METRICS_SERVICE).report(source, state, payer)
     this.#read = read
   }
 
-  /** Schedules a report. A large source passes a `weight` above 1, so that it reports less often. */
-  changed(weight = 1): void {
+  /**
+   * Schedules a report. `payer` is whoever caused the change, or undefined if the report was paid for with a write. A large source passes
+   * a `weight` above 1, so that it reports less often.
+   */
+  changed(payer: Payer, weight = 1): void {
+    this.#payer = payer
     this.#changes += weight
     if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
   }
@@ -64,7 +71,7 @@ export class MetricsReporter {
       this.#delayedUntilMs = Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
       this.#changes = 0
       try {
-        await this.#send(this.#read())
+        await this.#send(this.#read(), this.#payer)
       } catch {
         // No user waits for a report, so there is nobody to tell. The service's failure shows in /health and in the routes that read it.
         const retryMs = RETRY_MS[failures++]

@@ -70,6 +70,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       },
       members: () => connections.all(),
       regionOf: (member: Member) => connections.regionOf(member),
+      payerOf: (member: Member) => connections.payerOf(member),
       noteOf: (member: Member) => connections.noteOf(member),
       saveNote: (member: Member, note: string) => connections.saveNote(member, note),
       leaseOf: (member: Member) => {

@@ -7,8 +7,3 @@ export function rejectIfLate<T>(answer: Promise<T>, ms: number): Promise<T> {
     answer.then(resolve, reject).finally(() => clearTimeout(timer))
   })
 }
-
-/** Resolves to undefined if the answer is late or fails. */
-export function withTimeout<T>(answer: Promise<T>, ms: number): Promise<T | undefined> {
-  return rejectIfLate(answer, ms).catch(() => undefined)
-}

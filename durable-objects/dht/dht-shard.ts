@@ -1,6 +1,7 @@
 // The Durable Object of a DHT shard. It gives the shard machine (protocol/dht/shard/machine.ts) its storage, sends its messages to the
 // parent shard, and sets its alarm. The platform sends answers only after the writes before them are on the disk.
 
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
 import { SHARD_SWEEP_PAGES } from '../../protocol/dht/shard/limits.ts'
@@ -58,7 +59,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /** Writes verified records in order, in one transaction. */
-  ask(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]> {
+  ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
     this.#asked += requests.length
     this.#quotaError = undefined
     return new Promise((resolve, reject) => {
@@ -67,7 +68,7 @@ export class DhtShard extends EdgeObject<Settings> {
         if (this.#quotaError === undefined) resolve(answers)
         else reject(this.#quotaError)
       }
-      this.#receive({ kind: 'asked', origin: answered, requests })
+      this.#receive({ kind: 'asked', origin: answered, requests }, payer)
     })
   }
 
@@ -106,11 +107,12 @@ export class DhtShard extends EdgeObject<Settings> {
     return this.#made
   }
 
-  #receive(input: ShardInput<Answer, ChildAnswer>): void {
+  /** A sweep has no payer, because the records have paid for its report. */
+  #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
     for (const effect of machine.receive(input, Date.now())) this.#perform(effect)
     this.#alarm.noLaterThan(machine.wakeAtMs)
-    if (this.#monitor?.takeDue(machine, Date.now())) this.#reporter.changed()
+    if (this.#monitor?.takeDue(machine, Date.now())) this.#reporter.changed(payer)
   }
 
   #answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {

@@ -199,7 +199,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       .finally(() => this.#verifying--)
     if (typeof proven === 'string') {
       this.#machine.tally.noteRefused(proven)
-      this.#reportChanges()
+      this.#reporter.changed(payer)
       return refused(proven)
     }
     this.sockets.closeExpired()
@@ -207,7 +207,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const outcome = await new Promise<PutOutcome>((origin) => {
       this.#receive({ kind: 'puts', puts: [{ ...proven, origin, priority, ttlMs: ttlS * 1_000, envelope }] })
     })
-    if (!outcome.ok || outcome.known) this.#budget.refund(payer, cost)
+    if (!outcome.ok || outcome.known) {
+      this.#budget.refund(payer, cost)
+      this.#reporter.changed(payer)
+    }
     if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
     if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerAway)
       this.tellFeatures(MAILBOX_EVENT.mailWaits)
@@ -262,12 +265,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     else {
       // A known device must be able to read its mail. If it cannot pay, its visit is not noted.
       const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
-      const isPaid =
-        isDue &&
-        (await this.#budget.pay(payer, ownerCost(1)).then(
-          () => true,
-          () => false,
-        ))
+      const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
       if (!isPaid) return { slot, hasEvicted: false }
     }
     return storeDevice(this.ctx.storage, id, Date.now())
@@ -351,9 +349,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return taken
   }
 
+  /** Reports envelopes that were stored or deleted. Their cost includes these reports. */
   #reportChanges(): void {
     const { events } = this.#machine.tally
-    if (events !== this.#reportedEvents) this.#reporter.changed()
+    if (events !== this.#reportedEvents) this.#reporter.changed(undefined)
     this.#reportedEvents = events
   }
 
@@ -374,7 +373,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#expiry.postpone()
     if (this.#owner.opened) return
     this.#owner.open()
-    this.#reporter.changed()
+    this.#reporter.changed(undefined)
   }
 }
 

@@ -1,7 +1,8 @@
-// Checks the recent metrics against their thresholds, stores the alerts, and sends them to the webhook ALERT_URL.
+// Checks the recent metrics against their thresholds, keeps the alerts in the backlog's row, and sends them to the webhook ALERT_URL.
 
+import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
-import { type Alert, Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
+import { Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import {
   ALERT_ANSWER_MS,
@@ -11,28 +12,32 @@ import {
   MINUTE_MS,
 } from '../../protocol/monitoring/limits.ts'
 import { Alarm } from '../core/alarm.ts'
+import type { Backlog } from './backlog.ts'
 import type { HistoryTable } from './history-table.ts'
 
-const ALERTS_KEY = 'alerts'
+/** Each alarm writes two rows, and strangers can cause alerts. Above this rate, notices wait for up to ten minutes. */
+const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
 export class Alerting {
-  readonly #storage: DurableObjectStorage
+  readonly #backlog: Backlog
   readonly #history: HistoryTable
   readonly #webhook: string | undefined
   readonly #alerts: Alerts
   readonly #alarm: Alarm
 
-  constructor(ctx: DurableObjectState, history: HistoryTable, webhook: string | undefined) {
-    this.#storage = ctx.storage
+  constructor(ctx: DurableObjectState, backlog: Backlog, history: HistoryTable, webhook: string | undefined) {
+    this.#backlog = backlog
     this.#history = history
     this.#webhook = webhook || undefined
-    this.#alerts = new Alerts(ctx.storage.kv.get<Alert[]>(ALERTS_KEY))
+    this.#alerts = new Alerts(backlog.state.alerts)
     this.#alarm = new Alarm(ctx, false)
   }
 
   raise(alerts: readonly Raised[], nowMs: number): void {
     for (const alert of alerts) this.#alerts.raise(alert, nowMs)
-    if (alerts.length > 0) this.#save()
+    if (alerts.length === 0) return
+    this.#backlog.saveSoon()
+    this.#setAlarm()
   }
 
   check(nowMs: number): void {
@@ -67,16 +72,21 @@ export class Alerting {
 
   async sendDue(): Promise<void> {
     this.#alarm.rang()
+    const { state } = this.#backlog
+    state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
     // An alert must not end only because no report has come.
     this.check(Date.now())
     const due = this.#alerts.takeDue(Date.now())
     await Promise.all(due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()))
-    this.#save()
+    this.#backlog.save()
+    this.#setAlarm()
   }
 
-  #save(): void {
-    this.#storage.kv.put(ALERTS_KEY, this.#alerts.all)
-    if (this.#webhook !== undefined) this.#alarm.noLaterThan(this.#alerts.wakeAtMs(Date.now()))
+  #setAlarm(): void {
+    if (this.#webhook === undefined) return
+    const token = take(this.#backlog.state.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
+    const earliestMs = token.ok ? 0 : Date.now() + token.retryAfterMs
+    this.#alarm.noLaterThan(Math.max(earliestMs, this.#alerts.wakeAtMs(Date.now())))
   }
 
   /** Resolves to true if the webhook accepted the notice. */

@@ -1,13 +1,17 @@
 // The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and isolates report to it, and the routes
-// below /network/ read from it. Every report is stored before it is confirmed, so the object may hibernate at any time, and it never calls
-// another object. protocol/monitoring/README.md has the costs, and the scale at which one object is no longer enough.
+// below /network/ read from it. A report is stored before it is confirmed, or else the object stays awake until it is (backlog.ts). So
+// hibernation loses nothing. The service never calls another object.
+// protocol/monitoring/README.md has the costs, and the scale at which one object is no longer enough.
 
-import type {
-  Metrics,
-  SourceId,
-  SourceKind,
-  SourceService,
-  SourceState,
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  addMetrics,
+  type Metrics,
+  type SourceId,
+  type SourceKind,
+  type SourceService,
+  type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
@@ -26,20 +30,29 @@ import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
 import { pruneAttempts, recordAttempts } from './attempt-table.ts'
+import { Backlog } from './backlog.ts'
 import { HistoryTable, startOf } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { SourceTable, sumKeptMs } from './source-table.ts'
 
 /** A network with this many rooms is added up for its history only once a minute. A smaller one is, whenever a room sends counts. */
 const MANY_ROOMS = 50
+/** Counts may begin a row of the history, which is deleted a day later. The same goes for an attempt. */
+const ROWS_PER_ENTRY = 2
+/** Counts in the backlog go into the history with the next ones that have a payer, or with the first ones after this time. */
+const COUNTS_WAIT_MS = 10 * MINUTE_MS
+/** Networks with counts in the backlog. Those of further ones count only for the deployment. */
+const WAITING_NETWORKS_MAX = 8
 
 interface Settings extends ReportSettings {
   readonly ALERT_URL?: string
+  readonly BUDGET_SCALE?: string
 }
 
 export class MetricsService implements SourceService, MetricsApi {
   readonly #env: Settings
   readonly #tables: Tables
+  readonly #backlog: Backlog
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
@@ -48,25 +61,26 @@ export class MetricsService implements SourceService, MetricsApi {
   constructor(ctx: DurableObjectState, env: Settings) {
     this.#env = env
     this.#tables = new Tables(ctx.storage, migrations)
-    this.#sources = new SourceTable(this.#tables)
+    this.#backlog = new Backlog(ctx.storage.kv, BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE))
+    this.#sources = new SourceTable(this.#tables, this.#backlog)
     this.#history = new HistoryTable(this.#tables)
-    this.#alerting = new Alerting(ctx, this.#history, env.ALERT_URL)
+    this.#alerting = new Alerting(ctx, this.#backlog, this.#history, env.ALERT_URL)
   }
 
-  report(source: SourceId, state: SourceState): void {
-    const { kind, network } = source
-    this.#sources.put(source, state, Date.now())
-    if (state.counts === undefined) return
-    this.#addCounts(network, state.counts, (gauges) =>
-      kind !== 'room' || (gauges?.sources ?? 0) >= MANY_ROOMS
-        ? gauges
-        : this.#sources.sum(kind, network, Date.now()),
-    )
+  report(source: SourceId, state: SourceState, payer?: Payer): void {
+    const nowMs = Date.now()
+    const isAllowed = this.#backlog.allows(payer, 1 + (state.counts ? ROWS_PER_ENTRY : 0), nowMs)
+    if (isAllowed) this.#sources.put(source, state, nowMs)
+    else this.#sources.defer(source, state, nowMs)
+    if (state.counts !== undefined) this.#takeCounts(source.network, state.counts, isAllowed, source.kind)
+    else if (!isAllowed) this.#backlog.saveSoon()
   }
 
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[]): string[] {
-    this.#addCounts('', counts)
-    return recordAttempts(this.#tables, attempts, Date.now())
+  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
+    const nowMs = Date.now()
+    this.#takeCounts('', counts, this.#backlog.allows(payer, ROWS_PER_ENTRY, nowMs))
+    const allowed = attempts.filter((attempt) => this.#backlog.allows(attempt.payer, ROWS_PER_ENTRY, nowMs))
+    return recordAttempts(this.#tables, allowed, nowMs)
   }
 
   raiseAlert(alert: Raised): void {
@@ -126,8 +140,26 @@ export class MetricsService implements SourceService, MetricsApi {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
   }
 
-  #addCounts(network: string, counts: Metrics, sample?: (gauges: Metrics | null) => Metrics | null): void {
+  #takeCounts(network: string, counts: Metrics, isAllowed: boolean, kind?: SourceKind): void {
+    const { state } = this.#backlog
+    const waiting = state.counts
+    const key = isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX ? network : ''
+    const hasBacklogChanged = !isAllowed || waiting.has(key)
+    waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
+    const isOverdue = hasBacklogChanged && Date.now() - state.countsTakenAtMs >= COUNTS_WAIT_MS
+    if (isOverdue) state.countsTakenAtMs = Date.now()
+    for (const [each, sum] of waiting) {
+      if (!isOverdue && !(isAllowed && each === key)) continue
+      waiting.delete(each)
+      this.#addCounts(each, sum, each === network && kind === 'room')
+    }
+    if (hasBacklogChanged) this.#backlog.saveSoon()
+  }
+
+  #addCounts(network: string, counts: Metrics, isOfRoom: boolean): void {
     const nowMs = Date.now()
+    const sample = (gauges: Metrics | null) =>
+      !isOfRoom || (gauges?.sources ?? 0) >= MANY_ROOMS ? gauges : this.#sources.sum('room', network, nowMs)
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)
       pruneAttempts(this.#tables)

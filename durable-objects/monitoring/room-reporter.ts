@@ -66,11 +66,11 @@ export class RoomReporter implements RoomObserver {
   observe(effects: readonly RoomEffect[], nowMs: number): void {
     if (this.#reporter.everyMs === 0) return
     const { memberCount } = this.#room
-    let hasChanged = false
+    let changed: Member | undefined
     let hasCounted = false
     for (const effect of effects) {
       hasCounted = this.#count(effect) || hasCounted
-      hasChanged ||= effect.kind === 'accept' || effect.kind === 'remove'
+      if (effect.kind === 'accept' || effect.kind === 'remove') changed = effect.member
       if (effect.kind === 'remove') {
         // If its closing socket woke the room, this member was not among those that the constructor saw.
         this.#restore(effect.member)
@@ -79,9 +79,12 @@ export class RoomReporter implements RoomObserver {
       // A member that resumes has a new socket, which has no note yet.
       if (effect.kind === 'accept') this.#save(effect.member)
     }
-    if (this.#monitor.takeDue(memberCount, nowMs) || hasChanged)
-      this.#reporter.changed(1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT))
-    if (hasCounted || hasChanged) this.#saveSoon(nowMs)
+    // The first member pays for periodic reports.
+    const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
+    const cause = changed ?? due
+    if (cause !== undefined)
+      this.#reporter.changed(this.#room.payerOf(cause), 1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT))
+    if (hasCounted || changed !== undefined) this.#saveSoon(nowMs)
   }
 
   /** Returns true if the effect changed the counts. */

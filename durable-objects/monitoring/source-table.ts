@@ -1,4 +1,5 @@
-// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges.
+// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report that nobody's allowance covers is kept
+// in the backlog (backlog.ts), where it hides the source's row.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
 import {
@@ -10,6 +11,7 @@ import {
 } from '../../protocol/core/edge/metrics.ts'
 import { HOUR_MS } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
+import type { Backlog, SourceRow } from './backlog.ts'
 import { sources } from './schema.ts'
 
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
@@ -20,7 +22,7 @@ const PAGE_ROWS = 100
  */
 const SUM_KEPT_PER_SOURCE_MS = 200
 
-/** A stored sum has the kind `sum`, and the kind of its sources as its name. */
+/** A stored sum is in the backlog. It has the kind `sum`, and the kind of its sources as its name. */
 type Kind = SourceKind | 'sum'
 type RowId = Omit<SourceId, 'kind'> & { readonly kind: Kind }
 
@@ -30,50 +32,57 @@ export function sumKeptMs({ sources: count = 0 }: Metrics): number {
 
 export class SourceTable {
   readonly #tables: Tables
+  readonly #backlog: Backlog
 
-  constructor(tables: Tables) {
+  constructor(tables: Tables, backlog: Backlog) {
     this.#tables = tables
+    this.#backlog = backlog
   }
 
-  put(id: RowId, { gauges, detail = null, lifetimeMs }: SourceState, nowMs: number): void {
-    const { kind, network, name } = sources
-    if (gauges === undefined) {
-      const isSource = and(eq(kind, id.kind), eq(network, id.network), eq(name, id.name))
-      return void this.#tables.read()?.delete(sources).where(isSource).run()
-    }
-    const expiresAtMs = lifetimeMs === undefined ? Number.MAX_SAFE_INTEGER : nowMs + lifetimeMs
-    const set = { reportedAtMs: nowMs, expiresAtMs, gauges, detail }
-    const insert = this.#tables.write().insert(sources)
-    insert
-      .values({ ...id, ...set })
-      .onConflictDoUpdate({ target: [kind, network, name], set })
-      .run()
+  put(id: RowId, state: SourceState, nowMs: number): void {
+    if (this.#backlog.state.sources.delete(keyOf(id))) this.#backlog.saveSoon()
+    if (state.gauges === undefined) return void this.#tables.read()?.delete(sources).where(isSource(id)).run()
+    const set = rowOf(id, state, nowMs)
+    const target = [sources.kind, sources.network, sources.name]
+    this.#tables.write().insert(sources).values(set).onConflictDoUpdate({ target, set }).run()
   }
 
-  /** Yields the sources that have not expired, sorted by name. */
+  /** Like `put`, but only changes the backlog. The caller saves that. */
+  defer(id: RowId, state: SourceState, nowMs: number): void {
+    const deferred = this.#backlog.state.sources
+    deferred.delete(keyOf(id))
+    const hasRow = () => this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
+    if (state.gauges !== undefined || hasRow()) deferred.set(keyOf(id), rowOf(id, state, nowMs))
+  }
+
+  /** Yields the sources that have not expired. */
   *all(kind: Kind, network: string, nowMs: number) {
     for (let after: string | undefined = ''; after !== undefined; ) {
       const where = and(isLive(kind, network, nowMs), gt(sources.name, after))
       const query = this.#tables.read()?.select().from(sources).where(where)
-      const page: (typeof sources.$inferSelect)[] = query?.orderBy(sources.name).limit(PAGE_ROWS).all() ?? []
-      yield* page
+      const page: SourceRow[] = query?.orderBy(sources.name).limit(PAGE_ROWS).all() ?? []
+      yield* this.#current(page, kind, network)
       after = page[PAGE_ROWS - 1]?.name
     }
+    yield* this.#deferred(kind, network, nowMs)
   }
 
   /** Adds up the gauges of all sources of a kind, and counts those sources as `sources`. */
   sum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    const query = this.#tables.read()?.select({ gauges: sources.gauges }).from(sources)
-    const rows = query?.where(isLive(kind, network, nowMs)).all() ?? []
+    const query = this.#tables.read()?.select({ name: sources.name, gauges: sources.gauges }).from(sources)
+    const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
+    const rows = [...this.#current(stored, kind, network), ...this.#deferred(kind, network, nowMs)]
     return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), { sources: rows.length })
   }
 
   /** Like `sum`, for kinds that stay stored while nobody is online. The result may be as old as `sumKeptMs` says. */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    for (const { name, gauges } of this.all('sum', network, nowMs)) if (name === kind) return gauges
+    for (const { name, gauges } of this.#deferred('sum', network, nowMs)) if (name === kind) return gauges
     const gauges = this.sum(kind, network, nowMs)
     const lifetimeMs = sumKeptMs(gauges)
-    if (lifetimeMs > 0) this.put({ kind: 'sum', network, name: kind }, { gauges, lifetimeMs }, nowMs)
+    if (lifetimeMs === 0) return gauges
+    this.defer({ kind: 'sum', network, name: kind }, { gauges, lifetimeMs }, nowMs)
+    this.#backlog.saveIfDue()
     return gauges
   }
 
@@ -82,8 +91,30 @@ export class SourceTable {
     const isExpired = and(inArray(sources.kind, ['room', 'topic']), lte(sources.expiresAtMs, nowMs))
     this.#tables.write().delete(sources).where(isExpired).run()
   }
+
+  /** Leaves out the rows that the backlog has replaced. */
+  #current<Row extends { name: string }>(rows: readonly Row[], kind: Kind, network: string): Row[] {
+    return rows.filter(({ name }) => !this.#backlog.state.sources.has(keyOf({ kind, network, name })))
+  }
+
+  #deferred(kind: Kind, network: string, nowMs: number): SourceRow[] {
+    const all = [...this.#backlog.state.sources.values()]
+    return all.filter((row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs)
+  }
 }
 
 function isLive(kind: Kind, network: string, nowMs: number) {
   return and(eq(sources.kind, kind), eq(sources.network, network), gt(sources.expiresAtMs, nowMs))
+}
+
+function isSource({ kind, network, name }: RowId) {
+  return and(eq(sources.kind, kind), eq(sources.network, network), eq(sources.name, name))
+}
+
+const keyOf = ({ kind, network, name }: RowId) => `${kind}/${network}/${name}`
+
+/** The row of a removed source has already expired. */
+function rowOf(id: RowId, { gauges, detail = null, lifetimeMs }: SourceState, nowMs: number): SourceRow {
+  const expiresAtMs = lifetimeMs === undefined ? Number.MAX_SAFE_INTEGER : nowMs + lifetimeMs
+  return { ...id, reportedAtMs: nowMs, expiresAtMs: gauges ? expiresAtMs : 0, gauges: gauges ?? {}, detail }
 }

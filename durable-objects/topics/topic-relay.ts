@@ -5,6 +5,7 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
+import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -222,7 +223,8 @@ export class TopicRelay extends SocketObject<Settings> {
     for (const effect of this.#machine.receive(input, nowMs))
       if (effect.kind === 'verify') verify = effect
       else this.#perform(effect)
-    this.#reporter?.observe(this.#machine, nowMs)
+    const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
+    this.#reporter?.observe(this.#machine, payer, nowMs)
     this.#setTimer(nowMs)
     if (this.#machine.needsAlarm) this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
     return verify

@@ -1,5 +1,6 @@
 // Reports a topic to the metrics service. Only the root does, and only when an event has woken it anyway.
 
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'
 import type { Relay } from '../../protocol/topics/relay/machine.ts'
 import { hasDrifted } from '../../protocol/topics/relay/tree.ts'
@@ -26,7 +27,7 @@ export class TopicReporter {
   }
 
   /** Reports once in each period, after waking, and when the tree changes its shape or a tenth of its size. */
-  observe({ tree, messages }: Relay<WebSocket>, nowMs: number): void {
+  observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
     const { size, objects, regions } = tree
     const { everyMs } = this.#reporter
     const last = this.#last
@@ -45,6 +46,6 @@ export class TopicReporter {
       regions,
       reportedAtMs: nowMs,
     }
-    this.#reporter.changed()
+    this.#reporter.changed(payer)
   }
 }

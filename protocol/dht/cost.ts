@@ -7,8 +7,8 @@ import type { ShardRequest } from './types.ts'
 
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
-/** In each shard that it reaches, a write and its sweep each update the owner's usage and set an alarm. */
-const ROWS_PER_SHARD = 4
+/** In each shard that it reaches, a write and its sweep each update the owner's usage and set an alarm. The metrics store the sweep. */
+const ROWS_PER_SHARD = 5
 /** The keys and dates of a row. */
 const ROW_BYTES = 160
 /** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */

@@ -1,6 +1,7 @@
 // Learns which direct attempts are hopeless, for each pair of providers and NAT types. Reports may be lies, so they count as votes: an
 // address prefix has one vote in a pair, whichever end of the attempt it was.
 
+import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
 import {
   ATTEMPT_HALF_LIFE_MS,
@@ -20,6 +21,8 @@ export interface AttemptEnd {
 export interface Attempt {
   readonly ends: readonly [AttemptEnd, AttemptEnd]
   readonly opened: boolean
+  /** Who reported it. */
+  readonly payer?: Payer
 }
 
 export interface Vote {

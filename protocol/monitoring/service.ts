@@ -1,6 +1,7 @@
 // What the Worker can ask of the metrics service. Objects report to the same service through `SourceService` (protocol/core/edge/metrics.ts).
 
 import { type BookkeeperEnv, bookkeeper } from '../core/edge/bookkeeper.ts'
+import type { Payer } from '../core/edge/budget/budget.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import type { Raised } from './alerts.ts'
 import type { Attempt } from './attempts.ts'
@@ -16,7 +17,7 @@ export interface NetworkStatus {
 
 export interface MetricsApi {
   /** Takes what an isolate has collected since its last report. Returns the pairs between which direct attempts are hopeless. */
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[]): string[]
+  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
   raiseAlert(alert: Raised): void
   status(network: string): NetworkStatus
   /** Returns the members of all rooms. A peer counts once for each room. */

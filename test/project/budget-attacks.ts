@@ -13,7 +13,9 @@ import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner, publicationOf } from '../mail/participants.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
-import { passFor } from '../support/passes.ts'
+import { passFor, offerOf } from '../support/passes.ts'
+import { once } from 'node:events'
+import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 
 export type Attack = (url: string) => Promise<boolean>
 
@@ -127,3 +129,49 @@ export const ATTACKS = {
     return code === 'none'
   },
 } satisfies Record<string, Attack>
+
+/** Opens a socket as a new peer. Resolves at the edge's first message. */
+export async function openSocket(url: string, path: string): Promise<WebSocket> {
+  const [peer, session, none] = [random(32), random(16), new Uint8Array()]
+  const offer = await offerOf({
+    kind: 'join',
+    version: WIRE_VERSION,
+    peer,
+    session,
+    hello: none,
+    metadata: none,
+  })
+  const socket = new WebSocket(url.replace('http', 'ws') + path, offer)
+  await once(socket, 'message')
+  return socket
+}
+
+const visit = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => async (url: string) => {
+  const socket = await openSocket(url, `/v1/${kind}/${crypto.randomUUID()}`)
+  act?.(socket)
+  socket.close()
+  await once(socket, 'close')
+}
+
+/** What an address can go on doing when its budget is used up. The edge refuses none of it with `quota`. */
+export const NUISANCES = {
+  'joining rooms': visit('rooms'),
+  'subscribing to topics': visit('topics'),
+  'getting banned': visit('rooms', (socket) => {
+    for (let sent = 0; sent < 60; sent++) socket.send(Uint8Array.of(0xee))
+  }),
+  'refused requests': async (url) => {
+    for (const path of ['/nothing-here', '/network/blacklist', '/v1/rooms/lobby'])
+      await (await fetch(url + path)).text()
+  },
+  'reporting attempts': async (url) => {
+    const { attempts } = await (await fetch(`${url}/v1/bootstrap?tab=other`)).json()
+    const peer = { tab: 'other', nat: 'cone', ticket: attempts.ticket }
+    const answer = await request(`${url}/v1/attempts`, await newOwner(), 'POST', {
+      nat: 'cone',
+      peer,
+      opened: false,
+    })
+    expect(answer.status).toBe(204)
+  },
+} satisfies Record<string, (url: string) => Promise<void>>

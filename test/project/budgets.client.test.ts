@@ -1,5 +1,6 @@
 // The storage budgets and the error `quota`, in the production-like mode, whose meters count rows as Cloudflare does.
 
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,7 +15,15 @@ import { newOwner } from '../mail/participants.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
-import { ATTACKS, type Attack, openMailbox, putEnvelope, request } from './budget-attacks.ts'
+import {
+  ATTACKS,
+  type Attack,
+  NUISANCES,
+  openMailbox,
+  openSocket,
+  putEnvelope,
+  request,
+} from './budget-attacks.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-budgets-'))
 afterAll(() => rmSync(directory, { recursive: true }))
@@ -72,22 +81,60 @@ describe('each way to store something', () => {
   }
 })
 
+/** Commits each nuisance `times` times in each of these minutes. Returns the rows that were written meanwhile. */
+async function pester(edge: TestEdge, url: string, minutes: number, times: number): Promise<number> {
+  const before = (await edge.meters()).rowsWritten
+  for (let minute = 0; minute < minutes; minute++) {
+    for (let time = 0; time < times; time++)
+      await Promise.all(Object.values(NUISANCES).map((each) => each(url)))
+    await edge.advance(60_000)
+  }
+  return (await edge.meters()).rowsWritten - before
+}
+
 it('one address writes at most 10,000 rows and 100 MB in a day, including their deletion', {
   tags: ['slow'],
-  timeout: 180_000,
+  timeout: 360_000,
 }, async () => {
   await using edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, evictionsPerSecond: 5 } })
-  const { agreements: _, 'shared documents': __, ...withoutClients } = ATTACKS
   const url = edge.urlFrom('2001:db8::1')
-  await exhaust(url, Object.values(withoutClients))
+  const { agreements, 'shared documents': documents, ...withoutClients } = ATTACKS
+  await pester(edge, url, 8, 20)
+  await exhaust(url, [agreements, documents, ...Object.values(withoutClients)])
   await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
+  // Half an hour stands for the rest of the day.
+  const restOfDay = 47 * (await pester(edge, url, 30, 1))
   const { storedBytes } = await edge.meters()
   expect(await ATTACKS['large envelopes'](edge.url), 'another address').toBe(true)
   await edge.advance(DAY_MS)
   const { rowsWritten } = await edge.meters()
-  console.log(`one address wrote ${rowsWritten} rows and stored ${storedBytes} bytes`)
+  console.log(
+    `one address wrote ${rowsWritten} rows, would add ${restOfDay}, and stored ${storedBytes} bytes`,
+  )
   expect(storedBytes).toBeLessThanOrEqual(100_000_000)
-  expect(rowsWritten).toBeLessThanOrEqual(10_000)
+  expect(rowsWritten + restOfDay).toBeLessThanOrEqual(10_000)
+})
+
+it('writes a row a minute for an address that keeps joining, and still counts its peers after sleep', async () => {
+  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
+  const url = edge.urlFrom('203.0.113.7')
+  const peers = async () => {
+    await edge.advance(60_000)
+    await edge.evict()
+    await edge.replaceIsolates()
+    return (await (await fetch(`${edge.url}/network/health`)).json()).peers
+  }
+  const early = await openSocket(url, '/v1/rooms/early')
+  await pester(edge, url, 1, 20)
+  // Three minutes can contain four saves, two rows of history, and the rollup of an hour.
+  expect(await pester(edge, url, 3, 5)).toBeLessThanOrEqual(8)
+  const late = [await openSocket(url, '/v1/rooms/late'), await openSocket(edge.url, '/v1/rooms/honest')]
+  expect(await peers()).toBe(3)
+  for (const socket of [early, ...late]) {
+    socket.close()
+    await once(socket, 'close')
+  }
+  expect(await peers()).toBe(0)
 })
 
 it('says quota for every write of an address without budget, while its rooms, reads and acknowledgements work', {

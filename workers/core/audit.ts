@@ -16,6 +16,7 @@ import {
 } from '../../protocol/core/edge/audit.ts'
 import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, Route } from './feature.ts'
+import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
 import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
 
@@ -41,7 +42,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
     .record(entry, true)
     .then((atMs) => void recordedReads.set(key, atMs))
   if (access === 'admin') await recorded
-  else c.executionCtx.waitUntil(recorded)
+  else c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
 }
 
 /** Adds values from the request's body to its entry. */
@@ -57,7 +58,7 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   if (change !== undefined)
     await auditLog(c)
       .complete(change.atMs, c.res.status, change.details)
-      .catch(() => {})
+      .catch(logFailure('completing an audit entry'))
 }
 
 /** Removes the admin token, in case somebody pasted it into the wrong field. */

@@ -3,17 +3,21 @@
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
-import type { EdgeContext } from './feature.ts'
+import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 
 /**
  * Returns the user of a closed edge as a payer, or else the client's address. The hash is keyed, so nobody can choose a user id or an
  * address that shares the budget of another.
  */
-export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
-  const address = limitedAddress(c.req.raw, c.env)
+export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
+  return payerOfRequest(c.req.raw, c.env, userId)
+}
+
+export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
+  const address = limitedAddress(request, env)
   if (address === undefined) return undefined
-  const hash = await keyedHash(c.env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
+  const hash = await keyedHash(env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
 }
 

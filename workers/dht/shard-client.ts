@@ -1,6 +1,7 @@
 // Sends requests to the shards of a network, first to those in the region nearest to the caller. The isolate
 // remembers the known shards. If a shard has split since then, its answer says so.
 
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
@@ -10,13 +11,13 @@ import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { KnownTries, type ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, type ShardSite, sitesOf } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
-import { paidWrite } from '../core/budget.ts'
+import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
 
 interface ShardStub {
   /** Answers in the order of the requests. */
-  ask(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
+  ask(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]>
 }
 
 export type ShardNamespace = Namespace<ShardStub>
@@ -82,7 +83,7 @@ async function callShard(
   const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
   const name = shardObjectName(c.get('network'), shard, region)
   try {
-    return await (c.env as Bindings).SHARDS.getByName(name, options).ask(requests)
+    return await (c.env as Bindings).SHARDS.getByName(name, options).ask(requests, await payerOf(c))
   } catch (error) {
     if (quotaProblemOf(error) !== undefined) throw error
     return undefined

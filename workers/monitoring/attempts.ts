@@ -5,6 +5,7 @@ import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
 import { ATTEMPT_REPORT_BYTES_MAX, ATTEMPTS_WAITING_MAX } from '../../protocol/monitoring/limits.ts'
+import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import {
@@ -67,6 +68,7 @@ async function report(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'malformed', "the ticket must be the peer's, from its bootstrap of the last day")
   const own = await originOf(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
+    const payer = await payerOf(c)
     const { waiting } = directAttempts
     // One prefix must not fill the list.
     const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
@@ -77,6 +79,7 @@ async function report(c: EdgeContext): Promise<Response> {
           { ...peer, nat: other.nat },
         ],
         opened,
+        payer,
       })
   }
   return c.body(null, 204)

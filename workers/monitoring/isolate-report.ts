@@ -2,14 +2,18 @@
 // clients have reported. An isolate may be evicted after any request, so the first request that has something to report stays alive
 // through `waitUntil` for a while, and then sends everything that has been collected. No response waits for that.
 
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
+import { payerOfRequest } from '../core/budget.ts'
 import type { Env, Exchange } from '../core/feature.ts'
 import { unreported } from '../core/metrics/counters.ts'
+import { logFailure } from '../core/metrics/log.ts'
 import { failedRouteOf } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
@@ -27,11 +31,7 @@ let flushAtMs = 0
 
 /** Raises an alert for another feature. It is lost if the service does not answer, so callers repeat it while its cause lasts. */
 export function raiseAlert({ env, context }: Pick<Exchange, 'env' | 'context'>, alert: Raised): void {
-  context.waitUntil(
-    metricsService(env)
-      .raiseAlert(alert)
-      .catch(() => {}),
-  )
+  context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
 }
 
 export function countExchange({ request, response, env, context }: Exchange): void {
@@ -56,19 +56,24 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   if (waitMs === 0) return
   const atMs = Date.now() + waitMs
   flushAtMs = atMs
-  context.waitUntil(sleep(waitMs).then(() => (flushAtMs === atMs ? flushMetrics(env) : undefined)))
+  const flush = async () => {
+    // The request that began the wait pays for the report. Its payer is unknown only while the settings are invalid.
+    const payer = await payerOfRequest(request, env).catch(() => NOBODY)
+    if (flushAtMs === atMs) await flushMetrics(env, payer)
+  }
+  context.waitUntil(sleep(waitMs).then(flush))
 }
 
 /** Sends the report now. If that fails, its counts are lost, because the service may have stored them already. */
-export async function flushMetrics(env: Env): Promise<void> {
+export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   if (flushAtMs === 0) return
   flushAtMs = 0
   const { counts } = unreported
   unreported.counts = {}
   const pairs = await metricsService(env)
-    .reportIsolate(counts, directAttempts.waiting.splice(0))
-    .catch(() => [])
-  directAttempts.hopeless = kindsByProvider(pairs)
+    .reportIsolate(counts, directAttempts.waiting.splice(0), payer)
+    .catch(logFailure('reporting metrics'))
+  directAttempts.hopeless = kindsByProvider(pairs ?? [])
 }
 
 /** Returns how often clients and rooms report, or 0 if they never do. */

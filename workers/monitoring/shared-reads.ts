@@ -5,6 +5,7 @@
 import { metricsService, type NetworkStatus } from '../../protocol/monitoring/service.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { logFailure } from '../core/metrics/log.ts'
 import { Unavailable } from '../core/refusal.ts'
 import { sleep } from '../core/time-limit.ts'
 import { reportPeriodMs } from './isolate-report.ts'
@@ -81,10 +82,10 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
   const cached = await caches.default
     .match(url)
     .then((hit) => hit?.json() as Promise<Answer> | undefined)
-    .catch(() => undefined)
+    .catch(logFailure('reading the cache'))
   if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) return cached
   const answer = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
-  await caches.default.put(url, Response.json(answer, { headers })).catch(() => {})
+  await caches.default.put(url, Response.json(answer, { headers })).catch(logFailure('writing the cache'))
   return answer
 }

@@ -1,6 +1,10 @@
 // The Bookkeeper service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
+//
+// A stranger can get one new key after another banned, so automatic bans are stored at a limited rate. Further ones are enforced from
+// memory, and end when the object hibernates. It stays awake for the term of a first ban.
 
 import { eq } from 'drizzle-orm'
+import { LISTING_TERMS_MS, STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
 import { BlacklistMachine } from '../../../protocol/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../protocol/admin/blacklist/offences.ts'
 import type {
@@ -11,18 +15,29 @@ import type {
   ListedPeers,
   Listing,
 } from '../../../protocol/admin/blacklist/types.ts'
+import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
+import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
 
 const NEVER_USED: ListedPeers = { version: '', peers: [] }
+const BUCKET_KEY = 'bansPaidUntilMs'
 
 export class Blacklist implements BlacklistService {
   readonly #tables: Tables
+  readonly #kv: SyncKvStorage
+  readonly #rate: Rate
+  /** The peers whose bans are only in memory, and the list that includes them. */
+  readonly #unstored = new Set<string>()
+  #list: ListedPeers | undefined
   #loaded: BlacklistMachine | undefined
 
-  constructor(ctx: DurableObjectState) {
+  constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
+    const scale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
+    this.#rate = { perSecond: STORED_BANS.perSecond * scale, burst: STORED_BANS.burst * scale }
+    this.#kv = ctx.storage.kv
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
@@ -32,7 +47,7 @@ export class Blacklist implements BlacklistService {
   }
 
   listedSince(version: string | undefined): ListedPeers | undefined {
-    const list = this.#tables.read()?.select().from(published).get()?.list ?? NEVER_USED
+    const list = this.#list ?? this.#tables.read()?.select().from(published).get()?.list ?? NEVER_USED
     return list.version === version ? undefined : list
   }
 
@@ -67,8 +82,24 @@ export class Blacklist implements BlacklistService {
 
   #receive(input: BlacklistInput): readonly BlacklistEffect[] {
     const effects = this.#machine.receive(input, Date.now())
-    if (effects.some(({ kind }) => kind === 'keep' || kind === 'forget')) this.#store(effects)
+    if (!effects.some(({ kind }) => kind === 'keep' || kind === 'forget')) return effects
+    if (input.kind !== 'offended' || this.#mayStore()) {
+      if (effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted'))
+        this.#unstored.delete(input.id)
+      this.#store(effects)
+    } else {
+      this.#unstored.add(input.id)
+      setTimeout(() => {}, LISTING_TERMS_MS[0])
+    }
+    for (const effect of effects) if (effect.kind === 'forget') this.#unstored.delete(effect.id)
+    this.#list = this.#unstored.size > 0 ? listOf(this.listings()) : undefined
     return effects
+  }
+
+  #mayStore(): boolean {
+    const token = take(this.#kv.get<number>(BUCKET_KEY) ?? FULL, this.#rate, 1, Date.now())
+    if (token.ok) this.#kv.put(BUCKET_KEY, token.paidUntilMs)
+    return token.ok
   }
 
   #store(effects: readonly BlacklistEffect[]): void {
@@ -79,9 +110,12 @@ export class Blacklist implements BlacklistService {
       const row = { id: effect.offender.id, offender: effect.offender }
       db.insert(offenders).values(row).onConflictDoUpdate({ target: offenders.id, set: row }).run()
     }
-    // The version is random, because a counter would repeat after a restore.
-    const peers = this.listings().map(({ id, untilMs }) => ({ id, untilMs }))
-    const row = { one: 1, list: { version: crypto.randomUUID(), peers } }
+    const row = { one: 1, list: listOf(this.listings().filter(({ id }) => !this.#unstored.has(id))) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
   }
+}
+
+/** The version is random, because a counter would repeat after a restore. */
+function listOf(listings: readonly Listing[]): ListedPeers {
+  return { version: crypto.randomUUID(), peers: listings.map(({ id, untilMs }) => ({ id, untilMs })) }
 }

@@ -21,6 +21,8 @@ import {
   peerjsShardOf,
   peerjsSignalFrom,
 } from '../../../protocol/compat/peerjs/signals.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/shards.ts'
@@ -41,14 +43,19 @@ interface Shard {
   withdraw(src: string, dst: string): Promise<boolean> | boolean
 }
 
-interface Bindings extends SocketSettings {
+interface Bindings extends SocketSettings, BookkeeperEnv {
   readonly PEERJS_SHARDS: { getByName(name: string): Shard }
 }
 
 interface Claim {
   readonly id: string
   readonly owner: string
+  /** A client whose budget is used up still connects, but its id is not reserved for it. */
+  readonly isPaid: boolean
 }
+
+/** A reservation is written, given an end, and deleted. */
+const RESERVATION_COST = { rows: 3, bytes: 0, keptDays: 1 }
 
 export class PeerjsShard extends SocketObject<Bindings> {
   protected readonly className = 'PeerjsShard'
@@ -74,7 +81,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
 
-  protected accept(newcomer: Newcomer): Answer {
+  protected async accept(newcomer: Newcomer): Promise<Answer> {
+    const isPaid = await new Budget(this.env, Date.now).tryToPay(newcomer.caller.payer, RESERVATION_COST)
     const id = newcomer.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = newcomer.headers.get(PEERJS_OWNER_HEADER) ?? ''
     if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
@@ -82,8 +90,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
       const previous = this.#socketOf.get(id)
       if (previous !== undefined) this.sockets.close(previous, 'superseded')
       this.#socketOf.set(id, socket)
-      this.sockets.keep(socket, { id, owner })
-      if (isRandomPeerjsId(id)) this.#reservations.keep(id, owner)
+      this.sockets.keep(socket, { id, owner, isPaid })
+      if (isPaid && isRandomPeerjsId(id)) this.#reservations.keep(id, owner)
       this.sockets.send(socket, PEERJS_OPEN)
       this.#takeWaiting((signal) => signal.dst === id && this.sockets.send(socket, signal.text))
     })
@@ -131,11 +139,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * A reloaded page has a new token. So an id that the application chose is free after a broken connection too.
    * It is kept only if the edge closed the socket, which an attacker can provoke.
    */
-  #leave({ id, owner }: Claim, { code, refusal }: Closure): void {
+  #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
     if (refusal === 'superseded') return
     const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
-    if (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)))
+    if (isPaid && (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id))))
       this.#reservations.keepBriefly(id, owner)
     else this.#reservations.release(id)
   }

@@ -27,6 +27,8 @@ export const LISTING_FORGIVEN_MS = 86_400_000
 
 /** Offenders that a network stores, listed or not: 4,096 × 200 bytes. Above it, peers without a listing are forgotten first. */
 export const OFFENDERS_KNOWN_MAX = 4_096
+/** Automatic bans that a network stores, times `BUDGET_SCALE`. Each writes up to four rows. Above: they are kept only in memory. */
+export const STORED_BANS = { perSecond: 1 / 1_800, burst: 30 } as const
 /** The length of an administrator's note on a listing. */
 export const LISTING_NOTE_LENGTH_MAX = 500
 /** The size of a request that lists a peer. A larger one is refused as `too-large`. */

@@ -1,6 +1,8 @@
 // The one format of the edge's metrics, and what objects send to the metrics service. protocol/monitoring/README.md explains the whole
 // system. This part is in the core so that any feature can report without depending on the feature `network`, which hosts the service.
 
+import type { Payer } from './budget/budget.ts'
+
 /**
  * Numbers by name. A name is a kind, optionally followed by a space and a label: `bytes`, `errors weur`. Metrics can always be added up,
  * so the same format describes an isolate, a room, a network, a minute and a day.
@@ -31,7 +33,8 @@ export interface SourceId {
 
 /** The part of the metrics service that other features use. */
 export interface SourceService {
-  report(source: SourceId, state: SourceState): void
+  /** `payer` is whoever caused the change. It is undefined if the report was paid for with a write, or if clients have no address. */
+  report(source: SourceId, state: SourceState, payer?: Payer): void
   /** Returns the details of the sources with the largest gauge `size`, and the number of all sources of that kind. */
   largest(kind: SourceKind, network: string, limit: number): { details: unknown[]; total: number }
 }

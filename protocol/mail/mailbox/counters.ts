@@ -67,7 +67,7 @@ export class MailCounters {
     for (const { priority } of there) accepted[priority]++
   }
 
-  /** Number of events since the object started. The host compares it to detect changes. */
+  /** Envelopes that were stored or deleted since the object started. The host compares it to detect changes. */
   get events(): number {
     return this.#events
   }
@@ -85,18 +85,16 @@ export class MailCounters {
 
   note(event: EnvelopeEvent, priority: Priority): void {
     this.#counts[event][priority]++
-    this.#events++
+    if (event !== 'delivered') this.#events++
   }
 
   noteKnown(): void {
     this.#counts.known++
-    this.#events++
   }
 
   /** Also counts puts with invalid proofs, which the machine never gets. */
   noteRefused(reason: MailRefusal): void {
     this.#counts.refused[reason]++
-    this.#events++
   }
 }
 

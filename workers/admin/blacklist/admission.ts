@@ -10,6 +10,7 @@ import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/
 import { offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { logFailure } from '../../core/metrics/log.ts'
 import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
 
 /** Stays well below the Free plan's 1,000 object calls for each request. */
@@ -55,8 +56,10 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
   if (offence === undefined) return
   const copy = copies.of(c.get('network'))
   const report = blacklistOf(c, c.get('network')).offended({ peer, counts: { [offence]: 1 } }, copy.version)
-  // The Worker's metrics count a failed call, and the peer's next offence is reported again.
-  c.executionCtx.waitUntil(report.then((list) => copy.update(list, Date.now())).catch(() => {}))
+  // If the call fails, the peer's next offence is reported again.
+  c.executionCtx.waitUntil(
+    report.then((list) => copy.update(list, Date.now())).catch(logFailure('reporting an offence')),
+  )
 }
 
 /** If the list cannot be read, the old copy stays in force. Otherwise the failure of one object would close the whole network. */
@@ -64,7 +67,8 @@ export async function refreshList(c: EdgeContext, network: string): Promise<void
   const copy = copies.of(network)
   try {
     copy.update(await blacklistOf(c, network).listedSince(copy.version), Date.now())
-  } catch {
+  } catch (error) {
+    logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())
   }
 }
@@ -72,9 +76,18 @@ export async function refreshList(c: EdgeContext, network: string): Promise<void
 /** Makes the peer's rooms fetch the list now. A room that is unknown here, or does not answer, fetches it at a later message. */
 export async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
   const known = await Promise.all(
-    c.get('features').map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(() => []) ?? []),
+    c
+      .get('features')
+      .map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))),
   )
   const notify = (room: string) =>
-    c.env.ROOMS.getByName(roomObjectName(network, room)).callFeature('blacklist', undefined)
-  await Promise.allSettled(known.flat().slice(0, ROOMS_NOTIFIED_MAX).map(notify))
+    c.env.ROOMS.getByName(roomObjectName(network, room))
+      .callFeature('blacklist', undefined)
+      .catch(logFailure('notifying a room of a ban'))
+  await Promise.all(
+    known
+      .flatMap((rooms) => rooms ?? [])
+      .slice(0, ROOMS_NOTIFIED_MAX)
+      .map(notify),
+  )
 }

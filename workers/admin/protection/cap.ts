@@ -10,6 +10,7 @@ import {
 } from '../../../protocol/admin/protection/limits.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
+import { logFailure } from '../../core/metrics/log.ts'
 import { type HttpRefusal, Misconfigured } from '../../core/refusal.ts'
 import { within } from '../../core/time-limit.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
@@ -47,7 +48,7 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
   if (usable !== undefined && Date.now() - usable.askedAtMs < SUM_EVERY_MS) return usable.connections
   if (usable !== undefined) usable.askedAtMs = Date.now()
   const count = () => metricsService(c.env).connections(network)
-  const connections = (await within(SUM_ANSWER_MS, count).catch(() => undefined))?.value
+  const connections = (await within(SUM_ANSWER_MS, count).catch(logFailure('counting connections')))?.value
   if (connections === undefined) return usable?.connections
   sums.delete(network)
   sums.set(network, { connections, atMs: Date.now(), askedAtMs: Date.now() })

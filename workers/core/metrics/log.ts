@@ -26,6 +26,19 @@ let paidUntilMs = FULL
 let suppressed = 0
 
 export function log({ requestId, failure, ...line }: LogLine, nowMs: number): void {
+  write(
+    { ...line, requestId: requestId.length > LOG_ID_MAX ? shortened(requestId) : requestId },
+    failure,
+    nowMs,
+  )
+}
+
+/** Returns a handler that logs an error which does not fail its request, such as that of background work. */
+export function logFailure(of: string): (error: unknown) => undefined {
+  return (error) => void write({ level: 'error' }, { of, error }, Date.now())
+}
+
+function write(line: object, failure: LogLine['failure'], nowMs: number): void {
   const taken = take(paidUntilMs, RATE, 1, nowMs)
   if (!taken.ok) {
     suppressed++
@@ -36,7 +49,6 @@ export function log({ requestId, failure, ...line }: LogLine, nowMs: number): vo
   const entry = {
     at: new Date(nowMs).toISOString(),
     ...line,
-    requestId: requestId.length > LOG_ID_MAX ? shortened(requestId) : requestId,
     ...(failure === undefined ? {} : { failed: failure.of, error: errorText(failure.error) }),
     ...(suppressed === 0 ? {} : { suppressed }),
   }

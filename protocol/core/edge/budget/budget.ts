@@ -66,6 +66,14 @@ export class Budget {
     return paid
   }
 
+  /** For a write that its request can do without. Resolves to false if it must be left out. */
+  tryToPay(payer: Payer, cost: Cost): Promise<boolean> {
+    return this.pay(payer, cost).then(
+      () => true,
+      () => false,
+    )
+  }
+
   /** Returns what was paid for but not written to this isolate's allowance. */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) return

@@ -4,7 +4,7 @@ import { text } from '../settings/setting-types.ts'
 
 const MB = 1_000_000
 
-/** Each of the three numbers below is multiplied by this setting. */
+/** Each of the four limits below is multiplied by this setting. */
 export const BUDGET_SCALE = text<number>(
   'multiplies the [storage budgets](operations.md#budgets). 1 fits the Free plan. Above a budget: `quota`',
   '1',
@@ -14,8 +14,10 @@ export const BUDGET_SCALE = text<number>(
 
 /** What all clients together may write in a day. The rest of the plan's rows is left for the edge's own bookkeeping. */
 export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
-/** What one address, or one user of a closed edge, may write in a day. With the uncharged upkeep it stays below a tenth of the plan. */
-export const PAYER_BUDGET = { rows: 9_000, bytes: 60 * MB } as const
+/** What one address, or one user of a closed edge, may write in a day. With the upkeep that docs/operations.md lists, it stays below a tenth of the plan. */
+export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
+/** The rows of metrics that a payer may cause in a day, besides its budget. Above: its reports are coalesced into one row a minute. */
+export const METRICS_ALLOWANCE_ROWS = 1_000
 /** Bytes that were written and may not have expired yet. The rest of the plan's storage is left for SQLite's overhead. */
 export const STORED_BYTES_MAX = 4_000 * MB
 /** Data without an expiry is counted for this long. The ledger does not learn when it is deleted. */
@@ -23,6 +25,8 @@ export const KEPT_DAYS_MAX = 180
 
 /** Addresses and users are hashed to this many payers, so the ledger has a fixed size. Two that collide share one budget. */
 export const PAYERS = 4_096
+/** The payer of a report to the metrics service whose cause is unknown. It has no allowance. */
+export const NOBODY = -1
 /** The most that an isolate draws in advance for one payer. It is wasted if the isolate ends. */
 export const ADVANCE_MAX = { rows: 64, bytes: MB } as const
 /** An isolate repeats a refusal for this long without asking again, so a client that keeps trying costs few object requests. */

@@ -1,0 +1,93 @@
+// Bounds the rows that the metrics service writes, however many reports strangers cause (docs/decisions/0044-one-metrics-system.md).
+//
+// Each report names the payer who caused it, and goes straight into the tables while that payer has some of its daily allowance left.
+// Other reports wait in the backlog, which is a single row that is written at most once a minute. Reads see the sources in the backlog,
+// and a timer keeps the object awake until it is saved, so the peer count stays right. Alerts share the row, because strangers can
+// raise them too.
+//
+// Counting each payer's rows exactly would take a second row for every report. Instead, one row in sixteen is chosen at random and
+// counted sixteen times.
+
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { METRICS_ALLOWANCE_ROWS, NOBODY } from '../../protocol/core/edge/budget/limits.ts'
+import { dayOf } from '../../protocol/core/edge/budget/machine.ts'
+import type { Metrics } from '../../protocol/core/edge/metrics.ts'
+import type { Alert } from '../../protocol/monitoring/alerts.ts'
+import type { sources } from './schema.ts'
+
+const KEY = 'backlog'
+const SAMPLED_ROWS = 16
+/** It cannot be longer, because Cloudflare may evict an object after 70 s without a request, even if it has a timer. */
+const SAVE_EVERY_MS = 60_000
+/** A row holds 2 MB, and a character can take two bytes. Above this length of JSON, the oldest sources are dropped. */
+const SOURCES_LENGTH_MAX = 900_000
+
+export type SourceRow = typeof sources.$inferSelect
+
+export class Backlog {
+  readonly state = {
+    day: 0,
+    /** The estimated rows of each payer on that day. */
+    spent: new Map<number, number>(),
+    /** Reports that replace their source's row in the table, the oldest first. */
+    sources: new Map<string, SourceRow>(),
+    /** Counts by network that the history does not have yet, and when it last took them without a payer. */
+    counts: new Map<string, Metrics>(),
+    countsTakenAtMs: 0,
+    alerts: [] as Alert[],
+    /** The token bucket of the alerts' alarm. */
+    alarmsPaidUntilMs: 0,
+    nextSaveAtMs: 0,
+  }
+  readonly #kv: SyncKvStorage
+  readonly #allowance: number
+  #isScheduled = false
+
+  constructor(kv: SyncKvStorage, budgetScale: number) {
+    this.#kv = kv
+    this.#allowance = METRICS_ALLOWANCE_ROWS * budgetScale
+    Object.assign(this.state, kv.get(KEY))
+  }
+
+  /** Returns true if the payer may write these rows now, and counts them. */
+  allows(payer: Payer, rows: number, nowMs: number): boolean {
+    if (payer === undefined) return true
+    const { state } = this
+    if (state.day !== dayOf(nowMs)) Object.assign(state, { day: dayOf(nowMs), spent: new Map() })
+    const spent = state.spent.get(payer) ?? 0
+    if (payer === NOBODY || spent >= this.#allowance) return false
+    if (Math.random() * SAMPLED_ROWS < rows) {
+      state.spent.set(payer, spent + SAMPLED_ROWS + 1)
+      this.save()
+    }
+    return true
+  }
+
+  /** Saves the state within a minute. Anyone may cause this call. */
+  saveSoon(): void {
+    if (this.#isScheduled || this.saveIfDue()) return
+    this.#isScheduled = true
+    setTimeout(() => {
+      this.#isScheduled = false
+      this.saveSoon()
+    }, this.state.nextSaveAtMs - Date.now())
+  }
+
+  /** For a change that may be lost. Returns true if it was saved. */
+  saveIfDue(): boolean {
+    if (Date.now() < this.state.nextSaveAtMs) return false
+    this.state.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
+    this.save()
+    return true
+  }
+
+  /** The caller must bound how often it calls this. */
+  save(): void {
+    let length = 0
+    for (const [key, row] of [...this.state.sources].reverse()) {
+      length += key.length + JSON.stringify(row).length
+      if (length > SOURCES_LENGTH_MAX) this.state.sources.delete(key)
+    }
+    this.#kv.put(KEY, this.state)
+  }
+}
