@@ -1,14 +1,19 @@
 // The members of a room, each with its socket. A socket's attachment holds its member's record, and a note of the room's metrics.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { Members } from '../../protocol/core/room/server/machine.ts'
-import { type Member, packMember, RECORD_VERSION, unpackMember } from '../../protocol/core/room/server/member.ts'
+import {
+  type Member,
+  packMember,
+  RECORD_VERSION,
+  unpackMember,
+} from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 
 export interface Connection {
   readonly member: Member

@@ -1,6 +1,7 @@
 // The ways in which one anonymous address can make the edge store something. Each attack makes one round of writes, and resolves to
 // false once the edge has refused it with `quota`.
 
+import { once } from 'node:events'
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
 import { expect } from 'vitest'
@@ -9,13 +10,12 @@ import { openAgreement } from '../../client/agreement/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { parseYjsFrame, syncFrame } from '../../protocol/compat/y-websocket/frames.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner, publicationOf } from '../mail/participants.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
-import { passFor, offerOf } from '../support/passes.ts'
-import { once } from 'node:events'
-import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { offerOf, passFor } from '../support/passes.ts'
 
 export type Attack = (url: string) => Promise<boolean>
 

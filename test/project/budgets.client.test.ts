@@ -182,7 +182,7 @@ it('says quota for every write of an address without budget, while its rooms, re
 })
 
 it('gives each user of a closed edge a budget, whatever their addresses', async () => {
-  await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.001' }, cloud: FAST })
+  await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.002' }, cloud: FAST })
   const put = async (userId: string, address: string) => {
     const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
     return codeOf(openDht(waypost).put(crypto.getRandomValues(new Uint8Array(10))))
@@ -193,7 +193,7 @@ it('gives each user of a closed edge a budget, whatever their addresses', async 
 })
 
 it("reports the deployment's budget in /health and doctor until the next day", async () => {
-  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
+  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
   for (let address = 0; address < 6; address++)
     await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
   expect(await healthOf(edge)).toMatchObject({ status: 'quota', reason: expect.stringContaining('daily') })
