@@ -17,7 +17,7 @@ import { regionOf } from '../core/region.ts'
 
 interface ShardStub {
   /** Answers in the order of the requests. */
-  ask(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]>
+  ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]>
 }
 
 export type ShardNamespace = Namespace<ShardStub>
