@@ -3,12 +3,13 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { ClientReport } from '../../client/core/base/types.ts'
 import type { Waypost } from '../../client/index.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, withAccess, withAccessFor } from '../support/tokens.ts'
+import { CLOSED, withAccess, withAccessFor, TokenEndpoint } from '../support/tokens.ts'
+import { Tokens } from '../../client/core/edge/tokens.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-closed-'))
 let edge: LocalEdge
@@ -36,6 +37,32 @@ it('closed edge: carries mail only for users with the right', async () => {
   expect((await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).status).toBe(401)
   await ada.channel('mail').send('hello', { to: bob.id })
   await expect.poll(() => received).toEqual(['hello'])
+})
+
+it('closed edge: keeps a message although two tokens in a row expire on their way to the edge', async () => {
+  const bob = await open('recipient', withAccess({}))
+  const expired: ReturnType<typeof withAccess>[] = []
+  const ada = await open('sender', { token: () => (expired.pop() ?? withAccess({})).token() })
+  await expect.poll(() => [stateOf(ada), stateOf(bob)]).toEqual(['open', 'open'])
+  // The cached token has expired, as it usually has after a while. Its replacement is then delayed by a stalled connection.
+  vi.spyOn(Tokens.prototype, 'cached').mockImplementationOnce(function (this: Tokens) {
+    expired.push(withAccessFor(-3_600_000), withAccessFor(-1_800_000))
+    return this.fresh()
+  })
+  onTestFinished(() => void vi.restoreAllMocks())
+  expect((await ada.channel('mail').send('hello', { to: bob.id })).via).toBe('mailbox')
+  expect(expired).toEqual([])
+})
+
+it('closed edge: reports queued mail as failed when the user is really refused', async () => {
+  const bob = await open('addressee', withAccess({}))
+  await expect.poll(() => stateOf(bob)).toBe('open')
+  const endpoint = new TokenEndpoint(502)
+  const mail = (await open('refused', { token: endpoint.token })).channel('mail')
+  const receipt = new Promise((resolve) => mail.on('receipt', resolve))
+  const error = await mail.send('hello', { to: bob.id, timeoutMs: 100 }).catch((error) => error)
+  endpoint.status = 403
+  expect(await receipt).toEqual({ id: error.messageId, to: bob.id, state: 'failed' })
 })
 
 it('mailbox socket: closes after its token has expired, and stays open with a valid one', {

@@ -166,6 +166,17 @@ describe('mail and links', () => {
     await expect.poll((await openMailPeer(realEdge.url, identity)).messages).toEqual(['important'])
   })
 
+  it('the status counts a handled message for as long as a crash would deliver it again', async () => {
+    const [alice, bob] = [await open(), await open()]
+    const counted = new Promise((resolve) =>
+      bob.mail.on('message', () => void setTimeout(() => resolve(bob.status()?.inbox))),
+    )
+    await alice.mail.send('hello', { to: bob.id })
+    expect(await counted).toBe(1)
+    await expect.poll(() => bob.status()?.inbox, { interval: 1 }).toBe(0)
+    expect(await hostOf(bob.waypost, 'mail').storage.list('in/')).toEqual([])
+  })
+
   it('mail that the schema of its channel refuses gets a failed receipt', async () => {
     const [alice, bob] = [await open(), await open()]
     bob.waypost.channel('mail', { schema: { '~standard': { validate: () => ({ issues: [] }) } } })

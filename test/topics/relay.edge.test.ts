@@ -108,6 +108,39 @@ it('replay: survives hibernation, also when the socket that carried it closes me
 })
 
 it.each([
+  ['before hibernation', false, 100],
+  ['during hibernation', true, 100],
+  ['and whose messages fill the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
+])('replay: keeps the key of a publisher that has left %s', async (_, leavesAsleep, bodyBytes) => {
+  const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
+  const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
+  const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
+  const signatures = new TopicSignatures(subtle, suite, topic)
+  const publisher = async () => {
+    const { id: bytes, key } = await identityFromSeed(suite, newPeer())
+    const made = await signatures.makeSpeaker({ bytes, key }, newPeer(), Date.now() + SPEAKER_LIFETIME_MS / 2)
+    return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
+  }
+  const [staying, visitor] = [await publisher(), await publisher()]
+  const { speaker } = visitor
+  const message = await visitor.sign(messageHeader(speaker.session, Date.now(), FLAGS), new Uint8Array(bodyBytes))
+  visitor.send({ kind: 'speaker', speaker }, { kind: 'message', message })
+  await expect.poll(() => staying.last('message')).toBeDefined()
+  if (leavesAsleep) await hibernate()
+  visitor.socket.close(1000)
+  await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
+  await hibernate()
+  const back = await subscriber(topic.name, 'NA')
+  back.send({ kind: 'wantSpeaker', session: speaker.session }, { kind: 'resume', sinceMs: Date.now() })
+  await expect.poll(() => back.last('replayed')).toBeDefined()
+  expect(back.last('speaker')?.kind).toBe('speaker')
+  // The attachment that carries the log must still have room for a key of its own.
+  const own = await staying.sign(messageHeader(staying.speaker.session, Date.now(), FLAGS), new Uint8Array(1))
+  staying.send({ kind: 'speaker', speaker: staying.speaker }, { kind: 'message', message: own })
+  await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })
+})
+
+it.each([
   ['a crash is reported to the other objects when the object next runs its alarm', true],
   ['hibernation is not mistaken for a crash when the last socket closes during it', false],
 ])('region: %s', async (_, doesCrash) => {

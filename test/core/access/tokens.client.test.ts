@@ -231,6 +231,28 @@ it('lease: another peer cannot renew it', { tags: ['slow'] }, async () => {
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })
 
+it('lease: a member whose token endpoint is down when it ends is reconnecting, and does not leave', {
+  tags: ['slow'],
+}, async () => {
+  let isDown = false
+  const token = () => (isDown ? Promise.reject(new Error('status 502')) : withAccessFor(2_000).token())
+  const watcher = await (await openClient(edge.url, withAccess({}))).join(newRoom())
+  const room = await (await openClient(edge.url, { token })).join(watcher.name)
+  const received: unknown[] = []
+  room.channel('chat').on('message', (text) => received.push(text))
+  await expect.poll(() => watcher.peers.length).toBe(1)
+  const events: string[] = []
+  for (const event of ['join', 'leave'] as const) watcher.on(event, () => events.push(event))
+  isDown = true
+  await expect.poll(() => watcher.peers[0]?.state).not.toBe('connected')
+  expect(watcher.peers).toMatchObject([{ state: 'reconnecting' }])
+  const sending = watcher.channel('chat').send('meanwhile')
+  isDown = false
+  await sending
+  await expect.poll(() => received).toEqual(['meanwhile'])
+  expect(events).toEqual([])
+})
+
 it('a token that expires on its way to the edge is replaced', async () => {
   const expired = signed('HS256', { exp: Math.floor(Date.now() / 1_000) - 3_600 })
   let isFirst = true
