@@ -20,8 +20,6 @@ import type { Snapshot } from './workload.ts'
 
 export interface Scenario extends ClusterOptions {
   readonly actors: readonly ActorOptions[]
-  /** Rules of check.ts that the contract suspends in this scenario. */
-  readonly exemptions?: readonly string[]
   inject(nemesis: Nemesis): Promise<unknown>
 }
 
@@ -44,7 +42,7 @@ export async function runScenario(name: string, scenario: Scenario, seed: number
     cluster.record({ type: 'violation', rule: 'run-aborted', text: String((error as Error).stack) })
   }
   const events = readHistory(cluster.history)
-  const found = violations(events).filter(({ rule }) => !scenario.exemptions?.includes(rule))
+  const found = violations(events)
   const evictions = cluster.edges.reduce((sum, edge) => sum + edge.evictions, 0)
   return { violations: found, counts: { ...countsOf(events), evictions }, history: cluster.history }
 }

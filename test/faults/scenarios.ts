@@ -171,8 +171,6 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   tokens: {
     actors: mixed(),
     vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
-    // Expired access removes a peer at once, without a grace period.
-    exemptions: ['early-leave'],
     async inject(nemesis) {
       const faults = nemesis.random.shuffled([
         (actor: Actor) => nemesis.network(actor, 'blackhole', 28),

@@ -145,9 +145,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'slowReader':
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
-      case 'close':
-        this.#remove(input.member, 'revoked', { code: input.code, retryAfterMs: input.retryAfterMs })
+      case 'close': {
+        // A lease also ends when its renewal merely fails, so that member gets the grace period. One that is refused closes its socket itself.
+        const { member, code, retryAfterMs } = input
+        this.#remove(member, code === 'lease-ended' ? 'lost' : 'revoked', { code, retryAfterMs })
         break
+      }
     }
     return this.#effects
   }
