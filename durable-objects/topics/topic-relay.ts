@@ -92,8 +92,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
-      // The machine does not know a socket whose close event woke the object. Its attachment may carry the replay log.
-      onClose: (socket, { log }) => this.#give({ kind: 'leave', socket, log }),
+      // The machine does not know a socket whose close event woke the object. Its attachment may carry the replay log and its speakers.
+      onClose: (socket, attachment) => this.#give({ kind: 'leave', socket, attachment }),
     })
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
     this.#topic = topic

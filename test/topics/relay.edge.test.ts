@@ -123,7 +123,10 @@ it.each([
   }
   const [staying, visitor] = [await publisher(), await publisher()]
   const { speaker } = visitor
-  const message = await visitor.sign(messageHeader(speaker.session, Date.now(), FLAGS), new Uint8Array(bodyBytes))
+  const message = await visitor.sign(
+    messageHeader(speaker.session, Date.now(), FLAGS),
+    new Uint8Array(bodyBytes),
+  )
   visitor.send({ kind: 'speaker', speaker }, { kind: 'message', message })
   await expect.poll(() => staying.last('message')).toBeDefined()
   if (leavesAsleep) await hibernate()

@@ -58,6 +58,8 @@ export const CRASH_CHECK_MS = 15_000
 export const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 /** The part of that which survives hibernation. A socket's attachment holds 16 KiB, of which a speaker takes up to 6.5. */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
+/** The log and all speakers on one attachment. A subscriber that lacks a speaker which did not fit emits `missed`. */
+export const ATTACHED_BYTES_MAX = 15 * 1_024
 /** A key that is younger is sent to all subscribers before its first message. Subscribers ask for older ones. */
 export const NEW_SPEAKER_MS = 10_000
 /** The rate of a socket's frames. An honest client stays below it, even if it resends a burst. Above: `flooding`. */

@@ -26,6 +26,7 @@ import {
 } from '../limits.ts'
 import { rememberSpeaker, SPEAKER_BYTES, type Speaker, type TopicMessage, timeOf } from '../message.ts'
 import {
+  ATTACHED_BYTES_MAX,
   CALL_PAUSE_MS,
   FRAME_COST,
   HIBERNATED_LOG_BYTES_MAX,
@@ -99,13 +100,17 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const perSecond = settings.TOPIC_MESSAGES_PER_SECOND
     this.#settings = settings
     this.#rate = new FairRate({ perSecond, burst: 2 * perSecond })
-    this.#subscribers = new Subscribers(unreadBytes, (effect) => this.#effects.push(effect))
+    this.#subscribers = new Subscribers(
+      unreadBytes,
+      (effect) => this.#effects.push(effect),
+      ({ speaker }) => {
+        this.#hasLogChanged ||= speaker !== undefined // Its speaker has to move to the attachment that carries the log.
+      },
+    )
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
-      if (subscriber.speaker !== undefined) this.#learn(subscriber.speaker).isHeard = true
-      if (subscriber.log === undefined) continue
-      this.#log.restore(subscriber.log)
-      this.#logKeeper = socket
+      this.#restore(subscriber)
+      if (subscriber.log !== undefined) this.#logKeeper = socket
     }
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
     this.#isActive = stored?.isActive ?? false
@@ -192,11 +197,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.size }])
         return this.#sendGroups(input.socket, input.subscriber)
       case 'leave':
-        if (input.log === undefined || this.subscribers.has(input.socket))
-          return this.#subscribers.remove(input.socket)
-        this.#log.restore(input.log)
-        this.#hasLogChanged = true
-        return this.#updateCompleteness(nowMs)
+        return this.#leave(input.socket, input.attachment, nowMs)
       case 'frame':
         return this.#frame(input.socket, input.frame, input.maySend, nowMs)
       case 'verified':
@@ -211,6 +212,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
+  /** The machine does not know a socket whose close event woke the object. */
+  #leave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
+    if (attachment === undefined || this.subscribers.has(socket)) return this.#subscribers.remove(socket)
+    this.#restore(attachment)
+    this.#hasLogChanged ||= (attachment.log ?? attachment.speaker) !== undefined
+    if (attachment.log !== undefined) this.#updateCompleteness(nowMs)
+  }
+
   #callFailed(node: string, call: RelayCall, nowMs: number): void {
     this.tree.callFailed(node)
     if (mustArrive(call))
@@ -223,6 +232,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
   }
 
+  #restore({ speaker, absentSpeakers = [], log }: Subscriber): void {
+    for (const each of [speaker ?? [], absentSpeakers].flat()) this.#learn(each).isHeard = true
+    if (log !== undefined) this.#log.restore(log)
+  }
+
   /** Attachments outlast hibernation and are not billed. An object that is pausing cannot hibernate, so it need not save. */
   #saveLog(nowMs: number): void {
     const isKept = this.#logKeeper !== undefined && this.subscribers.has(this.#logKeeper)
@@ -231,9 +245,28 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (socket === undefined) return
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+    const usedBytes = subscriber.log.bytes.length + (subscriber.speaker?.bytes.length ?? 0)
+    subscriber.absentSpeakers = this.#absentSpeakers(ATTACHED_BYTES_MAX - usedBytes, nowMs)
     this.#logKeeper = socket
     this.#hasLogChanged = false
     this.#effects.push({ kind: 'save', socket, subscriber })
+  }
+
+  /** Returns the speakers of the newest messages that hibernation would otherwise lose. Nobody could verify a replay without them. */
+  #absentSpeakers(bytesMax: number, nowMs: number): Speaker[] {
+    const absent = new Set(
+      this.#log
+        .since(0, nowMs)
+        .map(({ session }) => session)
+        .reverse(),
+    )
+    for (const { speaker } of this.subscribers.values()) absent.delete(speaker?.session ?? '')
+    const speakers = [...absent].flatMap((session) => this.#speakers.get(session)?.speaker ?? [])
+    let freeBytes = bytesMax
+    return speakers.filter(({ bytes }) => {
+      freeBytes -= bytes.length
+      return freeBytes >= 0
+    })
   }
 
   #countSockets(): void {
@@ -312,6 +345,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const subscriber = this.subscribers.get(socket)
     if (subscriber?.peer !== speaker.peer) return
     subscriber.speaker = speaker
+    // The new speaker needs room on the attachment, and may replace one that the log still needs.
+    subscriber.absentSpeakers = []
+    this.#hasLogChanged = true
     // The publisher shows the edge's signature to neighbours that ask for its speaker.
     if (speaker.bytes.length > SPEAKER_BYTES) this.#subscribers.write(socket, [{ kind: 'speaker', speaker }])
     this.#effects.push({ kind: 'save', socket, subscriber })

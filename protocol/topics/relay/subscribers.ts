@@ -17,9 +17,15 @@ export class Subscribers<Socket> {
   readonly #slow = new Set<Socket>()
   readonly #unreadBytes: (socket: Socket) => number
   readonly #emit: (effect: RelayEffect<Socket>) => void
+  readonly #onRemove: (subscriber: Subscriber) => void
   #uncheckedBytes = CHECK_EVERY_BYTES
 
-  constructor(unreadBytes: (socket: Socket) => number, emit: (effect: RelayEffect<Socket>) => void) {
+  constructor(
+    unreadBytes: (socket: Socket) => number,
+    emit: (effect: RelayEffect<Socket>) => void,
+    onRemove: (subscriber: Subscriber) => void,
+  ) {
+    this.#onRemove = onRemove
     this.#unreadBytes = unreadBytes
     this.#emit = emit
   }
@@ -44,6 +50,7 @@ export class Subscribers<Socket> {
     this.#slow.delete(socket)
     this.#byTab.delete(subscriber.tab)
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
+    this.#onRemove(subscriber)
     if (code !== undefined) this.#emit({ kind: 'close', socket, code })
   }
 

@@ -38,6 +38,8 @@ export interface Subscriber {
   speaker?: Speaker
   /** One socket of each object carries the newest part of the replay log through hibernation. */
   log?: LogSnapshot
+  /** The same socket carries speakers of the log whose publishers have no socket here, as far as there is room. */
+  absentSpeakers?: readonly Speaker[]
 }
 
 /** A call from one relay object to another. */
@@ -61,8 +63,7 @@ export type RelayInput<Socket> =
       readonly subscriber: Subscriber
       readonly outside?: number | undefined
     }
-  /** `log` is from the socket's attachment. */
-  | { readonly kind: 'leave'; readonly socket: Socket; readonly log?: LogSnapshot | undefined }
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
   | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
   /** Answers `verify`. The host gives no further frame of that socket before it. */
   | {
