@@ -59,6 +59,8 @@ export class EnvelopeReader {
   #isClosed = false
   #nextOrder = 0
   #handled: FinishedMessage[] = []
+  /** Messages that the application has handled, but whose deletion is not committed yet. */
+  #undeleted = 0
 
   constructor(
     state: MailState,
@@ -85,9 +87,9 @@ export class EnvelopeReader {
     await this.#reassembly.restore()
   }
 
-  /** Number of messages that the application has not handled. */
+  /** Number of messages that are still stored, and that would be delivered again after a crash. */
   get size(): number {
-    return this.#inbox.size
+    return this.#inbox.size + this.#undeleted
   }
 
   isWaiting(from: PeerId, id: Uint8Array): boolean {
@@ -223,6 +225,7 @@ export class EnvelopeReader {
   }
 
   #deleteSoon(message: FinishedMessage): void {
+    this.#undeleted++
     this.#handled.push(message)
     if (this.#handled.length === 1) setTimeout(() => void this.#deleteHandled(), DELETE_TOGETHER_MS)
   }
@@ -245,6 +248,7 @@ export class EnvelopeReader {
       if (!this.#isClosed) setTimeout(() => void this.#deleteHandled(), RETRY_MS)
       return
     }
+    this.#undeleted -= messages.length
     if (this.#isClosed) return
     for (const { from } of messages) this.#listener.owesReceipts(from)
     if (!this.#isReading) void this.#readAll()

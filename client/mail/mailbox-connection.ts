@@ -19,7 +19,8 @@ export interface MailboxListener {
   received(envelopes: readonly ReceivedEnvelope[]): void
   /** The mailbox has few one-time prekeys left. */
   prekeysLeft(left: number): void
-  interrupted(): void
+  /** `cause` says why the socket was lost or refused, if that is known. */
+  interrupted(cause: unknown): void
   dropped(reason: DropReason): void
   /** `cause` is the last failure before the end, if there was one. */
   ended(reason: MailboxClientEnd, cause: unknown): void
@@ -73,7 +74,7 @@ export class MailboxConnection {
         return this.#listener.prekeysLeft(effect.left)
       case 'interrupted':
         this.#sockets.changed(false)
-        return this.#listener.interrupted()
+        return this.#listener.interrupted(this.#sockets.cause)
       case 'passRenewed':
         return this.#sockets.renewed(effect.pass)
       case 'drop':

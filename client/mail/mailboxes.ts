@@ -50,7 +50,7 @@ interface Mailbox {
   readonly api: MailboxApi
   readonly connection: MailboxConnection
   readonly prekeys: PrekeyPublisher
-  /** Why its prekeys are not published, or why its connection ended. */
+  /** Why its prekeys are not published, or why it has no connection. */
   problem?: unknown
   nextPublication?: Alarm
   isConnected: boolean
@@ -191,11 +191,11 @@ export class Mailboxes {
       },
       received: (envelopes) => this.#listener.received(envelopes),
       prekeysLeft: (left) => void this.#publish(mailbox(), left),
-      interrupted: () => markLost(mailbox(), undefined),
+      interrupted: (cause) => markLost(mailbox(), undefined, cause),
       ended: (reason, cause) => {
         if (reason === 'closed') return
-        markLost(mailbox(), reason === 'superseded' ? 'superseded' : 'failed')
-        mailbox().problem = cause ?? `the connection to the mailbox ended: ${reason}`
+        const problem = cause ?? `the connection to the mailbox ended: ${reason}`
+        markLost(mailbox(), reason === 'superseded' ? 'superseded' : 'failed', problem)
       },
       dropped: (reason) => this.#host.dropped(reason),
     })
@@ -216,7 +216,8 @@ export class Mailboxes {
   }
 }
 
-function markLost(mailbox: Mailbox, ended: Mailbox['ended']): void {
+function markLost(mailbox: Mailbox, ended: Mailbox['ended'], problem: unknown): void {
+  mailbox.problem = problem
   mailbox.nextPublication?.cancel()
   mailbox.isConnected = false
   mailbox.isOpen = false

@@ -10,25 +10,13 @@ import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
-import {
-  type OutboxEffect,
-  type OutboxFailure,
-  type OutboxInput,
-  OutboxMachine,
-} from '../../protocol/mail/outbox.ts'
+import { type OutboxEffect, type OutboxFailure, type OutboxInput, OutboxMachine } from '../../protocol/mail/outbox.ts'
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
 import type { DeviceAddress } from './address.ts'
 import type { DeviceDirectory } from './device-directory.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
-import {
-  bytesOf,
-  COPY_SUFFIX,
-  contentsOf,
-  type OutboxMessage,
-  saveMessage,
-  unreadMessages,
-} from './outbox-message.ts'
+import { bytesOf, COPY_SUFFIX, contentsOf, type OutboxMessage, saveMessage, unreadMessages } from './outbox-message.ts'
 import type { MailState, PeerState } from './state.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
@@ -36,6 +24,11 @@ import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadN
 export interface OutboxListener {
   mailed(id: string, to: PeerId, isMessage: boolean): void
   failed(id: string, to: PeerId, isMessage: boolean, why: OutboxFailure, cause: unknown): void
+  isConnected(peer: PeerId): boolean
+  /** An envelope was given up, so the receipts that it carried need another way. */
+  owesReceipts(to: PeerId): void
+  /** Reports a failure that no message fails with. */
+  error(problem: unknown): void
 }
 
 type Recipients = Map<DeviceAddress, Bundle | undefined>
@@ -102,7 +95,7 @@ export class Outbox {
       const parts = Array.from({ length: record.parts }, (_, i) => stored.get(outName(id, i)))
       if (parts.every((part) => part !== undefined)) return [[id, { record, parts }] as const]
       this.#listener.failed(id, record.to as PeerId, record.isMessage, 'broken', undefined)
-      void this.#erase(id, record, () => record.parts)
+      void this.#erase(id, { record, parts: [] })
       return []
     })
   }
@@ -143,13 +136,21 @@ export class Outbox {
   /** Without parts the envelope has receipts only. While `isOnLink`, the message is stored but not put. */
   add(
     id: string,
-    record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage' | 'addresses'>,
+    record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage' | 'addresses' | 'receipts'>,
     parts: readonly Uint8Array[],
     isOnLink: boolean,
   ): void {
     const isMessage = parts.length > 0
     const order = this.#nextOrder++
-    const whole = { ...record, isMessage, order, parts: parts.length, stored: undefined, addresses: [] }
+    const whole = {
+      ...record,
+      isMessage,
+      order,
+      parts: parts.length,
+      stored: undefined,
+      addresses: [],
+      receipts: [],
+    }
     this.#add(id, { record: whole, parts }, { held: isOnLink })
   }
 
@@ -164,7 +165,7 @@ export class Outbox {
     await storage
       .get(name)
       .then((record) => record && storage.commit(new Map([[name, undefined]])))
-      .catch(() => {})
+      .catch(this.#listener.error)
   }
 
   close(): void {
@@ -226,25 +227,31 @@ export class Outbox {
     this.#bytes -= bytesOf(message)
     this.#messages.delete(id)
     this.#problems.delete(id)
-    // The parts are counted later, because the message may be in the middle of being encrypted.
-    if (isStored) void this.#erase(id, message.record, () => message.parts.length)
+    if (isStored) void this.#erase(id, message)
   }
 
-  /** If this fails, which the status shows, the next run puts a copy that the mailbox knows. */
-  async #erase(id: string, record: OutRecord, countParts: () => number): Promise<void> {
+  /** If this fails, the next run puts a copy that the mailbox knows. */
+  async #erase(id: string, message: OutboxMessage): Promise<void> {
     await this.#state
       .inTurn(async () => {
+        const { record } = message // Read only now, because the message may have been in the middle of being encrypted.
+        const to = record.to as PeerId
         const changes: Changes = new Map([[OUT + id, undefined]])
-        for (let i = 0; i < Math.max(1, countParts()); i++) changes.set(outName(id, i), undefined)
+        for (let i = 0; i < Math.max(1, record.parts); i++) changes.set(outName(id, i), undefined)
         const isMailed = record.stored === record.parts && !id.endsWith(COPY_SUFFIX)
         if (!isMailed) changes.set(unreadName(record.to, id), undefined)
         // The receipt of this message will stand for the earlier ones too.
         else if (record.isMessage)
           for (const earlier of await unreadMessages(this.#state.storage, record))
             if (earlier.order < record.order) changes.set(unreadName(record.to, earlier.id), undefined)
+        const unsent = record.stored === 0 ? record.receipts : []
+        this.#state.restoreReceipts(to, unsent, changes)
         await this.#state.storage.commit(changes)
+        // If the mailbox has refused an envelope with only receipts, they wait for a link or for the next message.
+        if (unsent.length > 0 && (record.isMessage || this.#listener.isConnected(to)))
+          this.#listener.owesReceipts(to)
       })
-      .catch(() => {})
+      .catch(this.#listener.error)
   }
 
   #storageFailed(id: string, problem: unknown): void {
@@ -321,7 +328,13 @@ export class Outbox {
       sessions.push({ address, before, after: { ...before, correspondence, given: card ?? before.given } })
     }
     const encrypted: OutboxMessage = {
-      record: { ...message.record, parts: envelopes.length, stored: 0, addresses: [...recipients.keys()] },
+      record: {
+        ...message.record,
+        parts: envelopes.length,
+        stored: 0,
+        addresses: [...recipients.keys()],
+        receipts,
+      },
       parts: envelopes,
     }
     const changes: Changes = new Map()
@@ -333,11 +346,11 @@ export class Outbox {
     } catch (problem) {
       const undone: Changes = new Map()
       for (const { address, before } of sessions) state.setPeer(address, before, undone)
-      for (const receipt of receipts) state.addReceipt(to, receipt, undone)
+      state.restoreReceipts(to, receipts, undone)
       throw problem
     }
     if (!this.#messages.has(id)) {
-      message.parts = envelopes // It was cancelled meanwhile. The waiting deletion must cover all envelopes.
+      message.record = encrypted.record // It was cancelled meanwhile. The waiting deletion must cover all envelopes.
       return envelopes.length
     }
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
@@ -364,11 +377,16 @@ export class Outbox {
     const envelope = message?.parts[index]
     if (message === undefined || envelope === undefined) return
     const { record } = message
+    // Receipts prefer a link, even if they were encrypted before it came up. The peer holds back its messages until it has them.
+    const prefersLink = () =>
+      !record.isMessage && index === 0 && this.#listener.isConnected(record.to as PeerId)
+    if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
     const device = Math.floor((index * record.addresses.length) / message.parts.length)
     const mailbox = record.addresses[device] ?? record.to
     if (mailbox === '') return this.#stored(id, message, index)
     const { card } = this.#state.peer(mailbox)
     const refused = async (reason: MailRefusal | 'unreachable', retryAfterMs: number) => {
+      if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
       // The message fails only if the mailboxes of all devices refuse it.
       const addresses = record.addresses.map((address) => (address === mailbox ? '' : address))
       if (!FINAL_REFUSALS.includes(reason) || addresses.every((address) => address === ''))
@@ -398,9 +416,9 @@ export class Outbox {
         if (reason === 'no-such-mailbox' && !areAll) return retryLater(retryAfterMs)
         return await refused(reason, retryAfterMs)
       }
-    } catch {
-      // The proof of work was aborted, or a commit failed, which the status shows. The same envelope is put again.
-      retryLater()
+    } catch (problem) {
+      this.#listener.error(problem)
+      retryLater() // The same envelope is put again.
     }
   }
 
@@ -408,7 +426,9 @@ export class Outbox {
     message.record = { ...message.record, stored: index + 1 }
     // The next run need not put these envelopes again. If this commit fails it does, and the mailbox recognises them.
     if (index + 1 < message.parts.length && this.#messages.has(id))
-      await this.#state.storage.commit(new Map([[OUT + id, packOut(message.record)]])).catch(() => {})
+      await this.#state.storage
+        .commit(new Map([[OUT + id, packOut(message.record)]]))
+        .catch(this.#listener.error)
     this.#runner.dispatch({ kind: 'stored', id })
   }
 }

@@ -191,6 +191,14 @@ export class MailState {
     this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
   }
 
+  /** Takes back receipts that could not be sent, unless newer ones have replaced them. */
+  restoreReceipts(id: PeerId, receipts: readonly MailReceipt[], changes: Changes): void {
+    const newer = this.receiptsFor(id)
+    const older = receipts.filter((receipt) => !newer.some((one) => equalBytes(one.id, receipt.id)))
+    if (older.length > 0)
+      this.#setReceipts(id, [...older, ...newer].slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
+  }
+
   removeReceipts(id: PeerId, receipts: readonly MailReceipt[], changes: Changes): void {
     const rest = this.receiptsFor(id).filter((one) => !receipts.includes(one))
     this.#setReceipts(id, rest, changes)

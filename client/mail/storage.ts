@@ -71,6 +71,8 @@ export interface OutRecord {
   readonly stored: number | undefined
   /** The devices that it is encrypted for. Each has an equal run of the envelopes. An empty address: that mailbox refused it. */
   readonly addresses: readonly string[]
+  /** The receipts inside its envelopes. They are owed again if it never leaves. */
+  readonly receipts: readonly MailReceipt[]
 }
 
 const VERSION = 1
@@ -78,6 +80,8 @@ const NOT_SEALED = 0xffff
 
 export function packOut(record: OutRecord): Uint8Array {
   const to = writePriority(new Writer(96).u8(VERSION), record.priority)
+  const receipts = packReceipts(record.receipts)
+  to.u16(receipts.length).bytes(receipts)
   to.u64(record.order).u64(record.sentAtMs).u64(record.expiresAtMs)
   return to
     .u8(record.isMessage ? 1 : 0)
@@ -90,12 +94,14 @@ export function packOut(record: OutRecord): Uint8Array {
 export function unpackOut(bytes: Uint8Array): OutRecord | undefined {
   return read(bytes, (from) => {
     const priority = readPriority(from)
+    const receipts = unpackReceipts(from.bytes(from.u16()))
     const [order, sentAtMs, expiresAtMs] = [from.u64(), from.u64(), from.u64()]
     const [isMessage, parts, stored] = [from.u8() === 1, from.u16(), from.u16()]
     const [to = '', ...addresses] = from.text(from.remaining).split(' ')
     return {
       to,
       addresses,
+      receipts,
       priority,
       order,
       sentAtMs,

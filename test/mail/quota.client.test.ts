@@ -22,7 +22,8 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-const open = (identity: string) => openMailPeer(edge.url, { identity: identity.replaceAll(' ', '-'), directory })
+const open = (identity: string) =>
+  openMailPeer(edge.url, { identity: identity.replaceAll(' ', '-'), directory })
 const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
 const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
@@ -53,10 +54,14 @@ it.for(['in the same run', 'after a reload'])(
   },
 )
 
-it('a new mailbox that a used-up budget refuses reports the cause, and opens later', { tags: ['slow'] }, async () => {
+it('a new mailbox that a used-up budget refuses reports the cause, and opens later', {
+  tags: ['slow'],
+}, async () => {
   await useUpBudget()
   const newcomer = await open('newcomer')
-  await expect.poll(newcomer.status).toMatchObject({ state: 'connecting', error: expect.stringContaining('quota') })
+  await expect
+    .poll(newcomer.status)
+    .toMatchObject({ state: 'connecting', error: expect.stringContaining('quota') })
   await restoreBudget()
   await hasMailbox(newcomer)
   expect(newcomer.status()?.error).toBeUndefined()

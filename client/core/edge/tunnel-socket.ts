@@ -30,6 +30,7 @@ export class TunnelSocket {
   constructor(edge: EdgeAddress, url: URL, subprotocols: readonly string[]) {
     this.#edge = edge
     const path = url.pathname.slice(edge.url.pathname.length) + url.search
+    // A failed request looks like a broken WebSocket, which has no cause either. The owner reconnects, and diagnoses an edge that stays silent.
     const end = () => this.#end(BROKEN)
     this.#receive(JSON.stringify({ path, subprotocols })).then(end, end)
   }
