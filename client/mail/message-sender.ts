@@ -85,6 +85,8 @@ export class MessageSender {
   readonly #devices: DeviceDirectory
   /** The keys of lines that have no unread mail from other runs. */
   readonly #prepared = new Set<string>()
+  /** The latest messages that peers have read or refused. The storage may list them as unread for a moment longer. */
+  readonly #read = new Set<string>()
   readonly #sending = new Map<string, Sending>()
   readonly #lines = new Map<string, Line>()
   #outbox: Outbox | undefined
@@ -179,8 +181,11 @@ export class MessageSender {
 
   /** A message that the peer has read or refused no longer keeps later ones off the link. */
   receiptCame({ to, id, state }: MailReceipt): void {
+    if (state === 'delivered') return
+    if (this.#read.size >= MAIL_PEERS_MAX) this.#read.clear()
+    this.#read.add(`${to} ${id}`)
     for (const line of [...this.#lines.values()]) {
-      if (state === 'delivered' || line.to !== to || !line.unread.has(id)) continue
+      if (line.to !== to || !line.unread.has(id)) continue
       forgetBefore(line, id)
       line.unread.delete(id)
       this.#advance(line)
@@ -272,7 +277,8 @@ export class MessageSender {
     // A storage that fails cannot mail anything either, and the status shows that.
     const stored = await unreadMessages(this.#storage, message).catch(() => [])
     const earlier = stored.filter(
-      ({ id, expiresAtMs }) => !this.#sending.has(id) && expiresAtMs > wallClockMs(),
+      ({ id, expiresAtMs }) =>
+        !this.#sending.has(id) && !this.#read.has(`${line.to} ${id}`) && expiresAtMs > wallClockMs(),
     )
     line.unread = new Set([...earlier.map(({ id }) => id), ...line.unread])
     if (this.#prepared.size >= MAIL_PEERS_MAX) this.#prepared.clear()
