@@ -10,13 +10,25 @@ import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
-import { type OutboxEffect, type OutboxFailure, type OutboxInput, OutboxMachine } from '../../protocol/mail/outbox.ts'
+import {
+  type OutboxEffect,
+  type OutboxFailure,
+  type OutboxInput,
+  OutboxMachine,
+} from '../../protocol/mail/outbox.ts'
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
 import type { DeviceAddress } from './address.ts'
 import type { DeviceDirectory } from './device-directory.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
-import { bytesOf, COPY_SUFFIX, contentsOf, type OutboxMessage, saveMessage, unreadMessages } from './outbox-message.ts'
+import {
+  bytesOf,
+  COPY_SUFFIX,
+  contentsOf,
+  type OutboxMessage,
+  saveMessage,
+  unreadMessages,
+} from './outbox-message.ts'
 import type { MailState, PeerState } from './state.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { ClientReport } from '../../client/core/base/types.ts'
+import { Tokens } from '../../client/core/edge/tokens.ts'
 import type { Waypost } from '../../client/index.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { CLOSED, withAccess, withAccessFor, TokenEndpoint } from '../support/tokens.ts'
-import { Tokens } from '../../client/core/edge/tokens.ts'
+import { CLOSED, TokenEndpoint, withAccess, withAccessFor } from '../support/tokens.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'waypost-closed-'))
 let edge: LocalEdge
