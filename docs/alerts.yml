@@ -37,12 +37,12 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "One call of {{ $labels.class }} in twenty takes more than a second"
-      - alert: WaypostStampsHard
-        expr: max(waypost_stamp_difficulty) >= 19
+      - alert: WaypostProofOfWorkHard
+        expr: max(waypost_proof_of_work_bits) >= 19
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Stamps are eight times the work they are when it is calm: a crowd, or an attack on admission"
+          summary: "Proofs of work are eight times the work they are when it is calm: a crowd, or an attack on admission"
       - alert: WaypostNetworkUnhealthy
         expr: max by (network) (waypost_network_health{status="unhealthy"}) == 1
         for: 5m

@@ -3,7 +3,6 @@
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { configure } from '../connections/index.ts'
@@ -93,7 +92,8 @@ export async function verifyDecision<Value = unknown>(
   if (!(proof instanceof Uint8Array)) throw new TypeError('verifyDecision: the proof must be a Uint8Array')
   checkId('verifyDecision', id)
   const certificate = await checkProof(await openSuite(), proof.slice(), id)
-  if (certificate === undefined) throw lateError('unverified', 'this is no valid proof for this agreement')
+  if (certificate === undefined)
+    throw new WaypostError('unverified', 'this is no valid proof for this agreement')
   return { ...proposalOf(certificate.vertex), number: certificate.number } as VerifiedDecision<Value>
 }
 

@@ -7,7 +7,6 @@ import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/sett
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -194,7 +193,7 @@ export class OpenAgreement {
       },
       report: (report) => this.#state !== 'closed' && this.#report(member, proposals, report),
       failed: (cause) =>
-        void this.close(lateError('storage-failed', 'a vote could not be stored', { cause })),
+        void this.close(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
     })
     const proposals = new Proposals(this.#host, member, this.#options.approve)
     return { member, proposals }

@@ -11,7 +11,6 @@ import {
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import {
   type CallOptions,
@@ -119,7 +118,7 @@ export class Checkpoints {
       return bytes
     } catch (cause) {
       if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
-      throw lateError('not-found', `load: all peers that hold ${cid} are away`, { cause })
+      throw new WaypostError('not-found', `load: all peers that hold ${cid} are away`, { cause })
     }
   }
 

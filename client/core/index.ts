@@ -51,7 +51,7 @@ export type { EdgeClock } from './edge/edge-clock.ts'
 export type { EdgeRequest } from './edge/edge-fetch.ts'
 export { edgeUrl } from './edge/edge-info.ts'
 export type { EdgeSocket } from './edge/edge-socket.ts'
-export { makeStamp, solve } from './edge/proof-of-work.ts'
+export { solve, solveChallenge } from './edge/proof-of-work.ts'
 export { roomErrorOf } from './edge/socket-error.ts'
 export { SocketRunner } from './edge/socket-runner.ts'
 export type {

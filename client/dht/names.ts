@@ -4,7 +4,6 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { PUBLISH_TRIES_MAX } from '../../protocol/dht/content-limits.ts'
@@ -117,13 +116,13 @@ export class Names {
   ): Promise<FoundName> {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
-    if (found === undefined) throw lateError('not-found', `the peer has no such ${kind} in the DHT`)
+    if (found === undefined) throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`)
     const record = this.#seen.newest(found.record, this.#clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#dropped('stale')
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
       this.#dropped('stale')
-      throw lateError('unverified', 'the record is older than one seen before', { cause: 'stale' })
+      throw new WaypostError('unverified', 'the record is older than one seen before', { cause: 'stale' })
     }
     await this.#seen.note('seen', key, record.sequence)
     const value = readSigned(record.bytes)?.value as Uint8Array
@@ -142,7 +141,7 @@ export class Names {
     const { record, expiresAtMs } = found
     if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }
     this.#dropped('wrong-key')
-    throw lateError('unverified', `the record under this key is no ${kind}`)
+    throw new WaypostError('unverified', `the record under this key is no ${kind}`)
   }
 }
 

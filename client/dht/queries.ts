@@ -3,7 +3,6 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -208,7 +207,7 @@ export class DhtQueries {
 
   #unexpected(): Verdict<never> {
     this.#dropped('unexpected')
-    return { kind: 'false', error: lateError('unverified', 'the answer does not fit the question') }
+    return { kind: 'false', error: new WaypostError('unverified', 'the answer does not fit the question') }
   }
 
   #false(why: DhtRefusal): Verdict<never> {
@@ -217,7 +216,7 @@ export class DhtQueries {
     const error =
       why === 'expired'
         ? new WaypostError('unverified', problem, { cause: why, hint: EXPIRED_HINT })
-        : lateError('unverified', problem, { cause: why })
+        : new WaypostError('unverified', problem, { cause: why })
     return { kind: 'false', error }
   }
 }

@@ -3,7 +3,7 @@
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -14,11 +14,12 @@ import {
   dayOf,
   envelopeHash,
   mailResource,
-  PREKEY_STAMP_CONTENT,
+  PREKEY_PROOF_CONTENT,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
-import { makeStamp, nowMs, wallClockMs } from '../core/index.ts'
+import { solveChallenge } from '../core/edge/proof-of-work.ts'
+import { nowMs, wallClockMs } from '../core/index.ts'
 import { type DeviceAddress, splitAddress } from './address.ts'
 import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
@@ -77,19 +78,21 @@ export class MailboxAccess {
   /** A mailbox that many senders ask wants work for a one-time prekey. */
   async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
-    if (answer.kind === 'refused' || !answer.stampNeeded) return answer
-    const digest = await envelopeHash(this.#state.suite.hash, PREKEY_STAMP_CONTENT)
+    if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) return answer
+    const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
     // The work fails if the client closes, or if the edge asks for too much. The outbox tries again later.
-    const stamp = await this.#stamp(api, to, answer.challenge, digest).catch(() => undefined)
-    if (stamp === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
-    return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(stamp)}`)
+    const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(() => undefined)
+    if (proofOfWork === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+    return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`)
   }
 
-  async #stamp(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge, digest: Uint8Array) {
+  async #proofOfWork(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge, digest: Uint8Array) {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
     const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
-    return makeStamp(challenge, await stampPlace(hash, resource, digest), { signal: this.#closing.signal })
+    return solveChallenge(challenge, await proofOfWorkBinding(hash, resource, digest), {
+      signal: this.#closing.signal,
+    })
   }
 
   #challengesOf(api: MailboxApi): Map<DeviceAddress, KnownChallenge> {
@@ -113,8 +116,8 @@ export class MailboxAccess {
     }
     const challenge = await this.#challengeOf(api, mailbox)
     if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
-    const stamp = await this.#stamp(api, mailbox, challenge, digest)
-    return { kind: 'stamp', challenge: challenge.bytes, stamp }
+    const proofOfWork = await this.#proofOfWork(api, mailbox, challenge, digest)
+    return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
   }
 
   async #challengeOf(

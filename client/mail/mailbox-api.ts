@@ -22,7 +22,7 @@ export type PrekeysAnswer =
       readonly kind: 'prekeys'
       readonly bundle: Uint8Array | undefined
       readonly challenge: Challenge
-      readonly stampNeeded: boolean
+      readonly proofOfWorkNeeded: boolean
     }
   | {
       readonly kind: 'refused'
@@ -80,10 +80,13 @@ export class MailboxApi {
   async getPrekeys(
     mailbox: DeviceAddress,
     what: 'bundle' | 'challenge only',
-    stamp?: string,
+    proofOfWork?: string,
   ): Promise<PrekeysAnswer> {
     const path = what === 'bundle' ? 'prekeys' : 'prekeys?challenge=only'
-    const answer = await this.#request(mailbox, stamp === undefined ? path : `${path}?stamp=${stamp}`)
+    const answer = await this.#request(
+      mailbox,
+      proofOfWork === undefined ? path : `${path}?proofOfWork=${proofOfWork}`,
+    )
     const { bundle, challenge: text } = answer?.body ?? {}
     const bytes = typeof text === 'string' ? fromBase64url(text) : undefined
     const challenge = bytes && readChallenge(bytes)
@@ -92,7 +95,7 @@ export class MailboxApi {
         kind: 'prekeys',
         bundle: typeof bundle === 'string' ? fromBase64url(bundle) : undefined,
         challenge,
-        stampNeeded: answer.body.stampNeeded === true,
+        proofOfWorkNeeded: answer.body.proofOfWorkNeeded === true,
       }
     const { code } = errorOf(answer)
     const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'

@@ -11,7 +11,6 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   MAIL_LINK_STALL_MS,
@@ -225,7 +224,7 @@ export class MessageSender {
     const options = cause === undefined ? {} : { cause }
     this.#mailFailed(
       id,
-      cause instanceof WaypostError ? cause : lateError(code, `${message} (${to})`, options),
+      cause instanceof WaypostError ? cause : new WaypostError(code, `${message} (${to})`, options),
     )
     return isOurs
   }
@@ -418,5 +417,5 @@ function cancelStall(line: Line): void {
 
 function asWaypostError(problem: unknown): WaypostError {
   if (problem instanceof WaypostError) return problem
-  return lateError('storage-failed', `mail failed: ${String(problem)}`, { cause: problem })
+  return new WaypostError('storage-failed', `mail failed: ${String(problem)}`, { cause: problem })
 }

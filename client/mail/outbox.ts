@@ -424,7 +424,8 @@ export class Outbox {
         const { reason, retryAfterMs } = answer
         if (reason === 'no-such-mailbox' && !isLast) continue
         if (reason === 'bad-access') await this.#state.forgetCard(mailbox)
-        if (reason === 'stale-stamp' || reason === 'bad-stamp') this.#access.forgetChallenge(api, mailbox)
+        if (reason === 'stale-proof-of-work' || reason === 'bad-proof-of-work')
+          this.#access.forgetChallenge(api, mailbox)
         if (reason === 'no-such-mailbox' && !areAll) return retryLater(retryAfterMs)
         return await refused(reason, retryAfterMs)
       }

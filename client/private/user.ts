@@ -3,7 +3,6 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lateError } from '../../protocol/core/base/late-errors.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
@@ -114,7 +113,7 @@ export class RunningUser {
     if (!directory.isFresh)
       return new WaypostError('edge-unreachable', `${what}: the edge gives no list of hops`)
     if (!isEnough)
-      return lateError(
+      return new WaypostError(
         'too-few-peers',
         `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users; ${hops} and ${users} are here`,
       )

@@ -3,7 +3,7 @@
 import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
@@ -23,7 +23,7 @@ const SOCKET_MS = 8_000
 /** A small clock error shows in displayed times. A large one makes peers refuse our records. */
 const CLOCK_WARN_MS = 60_000
 const CLOCK_BAD_MS = 600_000
-const STAMP_WARN_MS = 8_000
+const PROOF_OF_WORK_WARN_MS = 8_000
 
 export interface EdgeAnswer {
   readonly version: string
@@ -184,10 +184,10 @@ export async function passFinding(
     const pass = await edge.pass()
     const ms = performance.now() - startedAtMs
     const bits = readChallenge(fromBase64url(challenge) ?? new Uint8Array())?.bits ?? 0
-    const perSecond = (STAMP_PUZZLES * 2 ** bits) / (ms / 1_000)
+    const perSecond = (PROOF_OF_WORK_PUZZLES * 2 ** bits) / (ms / 1_000)
     const speed = bits < 10 ? '' : `, about ${Math.round(perSecond / 1_000)} thousand hashes a second`
     const what = `The edge gave access after ${milliseconds(ms)} ms${speed}.`
-    if (ms < STAMP_WARN_MS) return { finding: { id, title, state: 'ok', what }, pass }
+    if (ms < PROOF_OF_WORK_WARN_MS) return { finding: { id, title, state: 'ok', what }, pass }
     const advice =
       'Slow devices need longer, and so do all devices while the edge is busy. It happens at most once an hour.'
     return { finding: { id, title, state: 'warn', what, advice }, pass }

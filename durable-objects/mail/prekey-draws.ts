@@ -35,7 +35,7 @@ export class PrekeyDraws {
     if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) return { head: this.#owner.prekeyHead() }
     const isPaid = challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
     if (!isPaid && draws.length >= MAILBOX_FREE_DRAWS)
-      return { head: this.#owner.prekeyHead(), stampNeeded: this.#owner.oneTimeLeft > 0 }
+      return { head: this.#owner.prekeyHead(), proofOfWorkNeeded: this.#owner.oneTimeLeft > 0 }
     const drawn = this.#dispenser.draw('stranger', Date.now())
     if (drawn?.oneTime !== undefined) this.#kv.put(KEY, [...draws, { source, challenge }])
     if (drawn?.few === true) this.#sendToOwner(encodeMail({ kind: 'prekeysLeft', left: drawn.left }))

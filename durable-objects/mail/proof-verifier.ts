@@ -25,7 +25,7 @@ export class ProofVerifier {
   readonly #secrets: PassSecrets
   readonly #mailbox: Uint8Array
   #ring: KeyRing | undefined
-  /** The resource of stamps for this mailbox, by audience. */
+  /** The resource of proofs of work for this mailbox, by audience. */
   readonly #resources = new Map<string, Uint8Array>()
 
   constructor(secrets: PassSecrets, mailbox: Uint8Array) {
@@ -46,7 +46,7 @@ export class ProofVerifier {
       ring: this.#ring,
       mailbox: this.#mailbox,
       // Most puts are from contacts and do not need it.
-      resource: request.proof.kind === 'stamp' ? await this.#resource(audience) : NO_RESOURCE,
+      resource: request.proof.kind === 'proofOfWork' ? await this.#resource(audience) : NO_RESOURCE,
     }
     const proven = await verifyProof(context, request, rules, Date.now())
     if (typeof proven === 'string' || proven.sender === 'contact') return proven

@@ -18,7 +18,7 @@ export const MAIL_FRAME = {
 /** How a sender proves that it may write to the mailbox. */
 export const MAIL_PROOF = {
   access: 1, // 4 day + 16 MAC with a key that the owner gave to its contacts
-  stamp: 2, //  32 challenge + 64 proof of work
+  proofOfWork: 2, //  32 challenge + 64 proof of work
 } as const
 
 export const MAIL_REFUSAL = {
@@ -27,8 +27,8 @@ export const MAIL_REFUSAL = {
   'over-quota': 3, // the mailbox is full for this priority and kind of sender
   'rate-limited': 4, // too many envelopes or bytes; try again after the given time
   'bad-access': 5, // the MAC is for another key, day, mailbox or envelope
-  'bad-stamp': 6, // the proof of work is invalid, or for another challenge, mailbox or envelope
-  'stale-stamp': 7, // the challenge has expired; get a new one
+  'bad-proof-of-work': 6, // the proof of work is invalid, or for another challenge, mailbox or envelope
+  'stale-proof-of-work': 7, // the challenge has expired; get a new one
   blocked: 8, // the owner accepts no mail from strangers
   'no-such-mailbox': 9, // the owner never opened this mailbox
   internal: 10, // an error in the mailbox; try again

@@ -1,7 +1,7 @@
 // Encodes and decodes the frames of a mailbox socket. They are not in codec.ts, so clients without a mailbox do not
 // load them. decodeMail throws only WireError.
 
-import { CHALLENGE_BYTES, STAMP_BYTES } from '../core/admission/layout.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/layout.ts'
 import { nameOf, Reader, WireError, Writer } from '../core/base/bytes.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
 import { MAIL_FRAME, MAIL_PROOF } from './frame-types.ts'
@@ -15,7 +15,7 @@ export const CURSOR_BYTES = 34
 
 export type Proof =
   | { readonly kind: 'access'; readonly day: number; readonly mac: Uint8Array }
-  | { readonly kind: 'stamp'; readonly challenge: Uint8Array; readonly stamp: Uint8Array }
+  | { readonly kind: 'proofOfWork'; readonly challenge: Uint8Array; readonly proofOfWork: Uint8Array }
 
 /** A request to store an envelope. It is the body of `POST /v1/mailboxes/:id/messages`. */
 export interface PutRequest {
@@ -115,7 +115,7 @@ function attempt<T>(read: () => T): T | undefined {
 function writeRequest({ priority, ttlS, proof, envelope }: PutRequest, to: Writer): void {
   writePriority(to, priority).u32(ttlS).u8(MAIL_PROOF[proof.kind])
   if (proof.kind === 'access') to.u32(proof.day).bytes(proof.mac)
-  else to.bytes(proof.challenge).bytes(proof.stamp)
+  else to.bytes(proof.challenge).bytes(proof.proofOfWork)
   to.bytes(envelope)
 }
 
@@ -129,8 +129,8 @@ function readProof(from: Reader): Proof {
   switch (kind) {
     case 'access':
       return { kind, day: from.u32(), mac: from.bytes(ACCESS_MAC_BYTES) }
-    case 'stamp':
-      return { kind, challenge: from.bytes(CHALLENGE_BYTES), stamp: from.bytes(STAMP_BYTES) }
+    case 'proofOfWork':
+      return { kind, challenge: from.bytes(CHALLENGE_BYTES), proofOfWork: from.bytes(PROOF_OF_WORK_BYTES) }
     case undefined:
       throw new WireError('bad-value')
   }

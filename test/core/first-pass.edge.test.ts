@@ -5,16 +5,16 @@ import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { STAMP_BYTES } from '../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { readPass } from '../../protocol/core/admission/pass.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,
 } from '../../protocol/core/admission/pass-request.ts'
-import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../protocol/core/admission/proof-of-work-solver.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -48,19 +48,23 @@ async function newVisitor(): Promise<Visitor> {
     request: async ({ room = 'lobby', network = 'default', origin = ORIGIN, session, challenge } = {}) => {
       const answered = challenge ?? makeClientChallenge(Date.now(), random)
       const audience = await audienceOf(hash, origin, network)
-      const stamp = await stampOf(answered, audience, peer)
+      const proofOfWork = await proofOfWorkOf(answered, audience, peer)
       const socket = socketOfRoom(room, session ?? (await sessionOf(hash, peer, join.session)))
-      return toBase64url(await encodePassRequest(answered, audience, stamp, key, socket))
+      return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))
     },
   }
 }
 
-async function stampOf(challenge: Challenge, audience: Uint8Array, peer: Uint8Array): Promise<Uint8Array> {
-  if (challenge.bits === 0) return new Uint8Array(STAMP_BYTES)
-  const place = await stampPlace(hash, audience, peer)
-  const searcher = stampSearcher(sha256Block(), challenge.bytes, place, challenge.bits, STAMP_PUZZLES)
+async function proofOfWorkOf(
+  challenge: Challenge,
+  audience: Uint8Array,
+  peer: Uint8Array,
+): Promise<Uint8Array> {
+  if (challenge.bits === 0) return new Uint8Array(PROOF_OF_WORK_BYTES)
+  const place = await proofOfWorkBinding(hash, audience, peer)
+  const searcher = nonceSearcher(sha256Block(), challenge.bytes, place, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
-  return searcher.stamp()
+  return searcher.proofOfWork()
 }
 
 /** Opens the socket of `lobby`, from the given address if there is one. */

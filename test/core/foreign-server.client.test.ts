@@ -6,8 +6,8 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { JoinOptions } from '../../client/index.ts'
-import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from '../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -65,13 +65,13 @@ async function bytesOf(request: IncomingMessage): Promise<Uint8Array> {
 function withoutRooms(onUpgrade?: (request: IncomingMessage, socket: Duplex) => void): Promise<string> {
   const hash = nativeHash(crypto.subtle as unknown as Subtle)
   const challenge = new Uint8Array(32)
-  challenge.set([SCOPE.pass, 1, STAMP_PUZZLES], 4)
+  challenge.set([SCOPE.pass, 1, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
   return serves(async (request, response) => {
     if (request.url?.startsWith('/v1/rooms/')) return response.writeHead(404).end()
     if (request.method !== 'POST') return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
     const body = await bytesOf(request)
-    const key = body.subarray(CHALLENGE_BYTES + STAMP_BYTES).subarray(0, SIZES.signaturePublicKey)
+    const key = body.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES).subarray(0, SIZES.signaturePublicKey)
     return response.end(JSON.stringify({ pass: await passFor(await peerIdOf(hash, key)) }))
   }, onUpgrade)
 }

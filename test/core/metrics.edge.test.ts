@@ -107,7 +107,7 @@ describe('GET /metrics', () => {
     expect(labels?.health).toMatch(/^(healthy|degraded)$/)
     expect(figures.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'closed' })).toBe(1)
     expect(figures.value('waypost_http_requests_in_flight')).toBe(1)
-    expect(figures.value('waypost_stamp_difficulty')).toBe(16)
+    expect(figures.value('waypost_proof_of_work_bits')).toBe(16)
   })
 
   it.each([

@@ -6,12 +6,12 @@ import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import { makeChallenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../protocol/core/admission/layout.ts'
-import { CHALLENGE_TRIES_MAX, STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { CHALLENGE_TRIES_MAX, PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { checkPass, readPass } from '../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest, makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
-import { isStamped } from '../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../protocol/core/admission/proof-of-work-solver.ts'
+import { isValidProofOfWork } from '../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -46,9 +46,9 @@ async function requestOn(bytes: Uint8Array, network = 'demo', origin = ORIGIN) {
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, origin, network, key.publicKey)
-  const searcher = stampSearcher(sha256Block(), bytes, bid.place, challenge.bits, STAMP_PUZZLES)
+  const searcher = nonceSearcher(sha256Block(), bytes, bid.place, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
-  return encodePassRequest(challenge, bid.audience, searcher.stamp(), key)
+  return encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
 }
 
 const expectRefusal = async (answer: ReturnType<typeof post>, status: number, code: string) => {
@@ -129,7 +129,7 @@ describe('POST /v1/passes', () => {
       await expectRefusal(change(20), 403, 'forged')
       await expectRefusal(change(5_000), 403, 'wrong-signature')
       body.set(new Uint8Array(64).fill(255), 32)
-      await expectRefusal(post(body), 403, 'wrong-stamp')
+      await expectRefusal(post(body), 403, 'wrong-proof-of-work')
     }))
 
   it('POST /v1/passes: refuses any other length or content type', async () => {
@@ -222,23 +222,29 @@ describe('cost of a pass', () => {
     const challenge = readChallenge(await challengeOf())
     if (challenge === undefined) throw new Error('no challenge')
     const { place, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
-    const searcher = stampSearcher(sha256Block(), challenge.bytes, place, challenge.bits, STAMP_PUZZLES)
+    const searcher = nonceSearcher(
+      sha256Block(),
+      challenge.bytes,
+      place,
+      challenge.bits,
+      PROOF_OF_WORK_PUZZLES,
+    )
     while (!searcher.step(10_000));
-    const stamp = searcher.stamp()
+    const proofOfWork = searcher.proofOfWork()
     const signature = await key.sign(audience, place)
-    const times = { stamp: 0, signature: 0 }
+    const times = { proofOfWork: 0, signature: 0 }
     // In production the clock of a Worker stands still between I/O. In tests it does not.
     for (let i = 0; i < 20; i++) {
       const began = performance.now()
-      expect(await isStamped(hash, challenge, place, stamp)).toBe(true)
+      expect(await isValidProofOfWork(hash, challenge, place, proofOfWork)).toBe(true)
       const between = performance.now()
       expect(await signatures.verify(key.publicKey, audience, place, signature)).toBe(true)
-      times.stamp += (between - began) / 20
+      times.proofOfWork += (between - began) / 20
       times.signature += (performance.now() - between) / 20
     }
     // 10 ms is the whole CPU time of a request on the free plan. Measured on two busy cores: 0.3 ms
     // for the proof of work, 0.15 ms for the signature.
-    expect(times.stamp + times.signature).toBeLessThan(10)
+    expect(times.proofOfWork + times.signature).toBeLessThan(10)
   })
 })
 

@@ -5,21 +5,21 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import type * as Stamps from '../../client/core/edge/proof-of-work.ts'
+import type * as Solver from '../../client/core/edge/proof-of-work.ts'
 import type * as Challenges from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_BITS } from '../../protocol/core/admission/limits.ts'
-import { isStamped } from '../../protocol/core/admission/proof-of-work.ts'
+import { isValidProofOfWork } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
 declare global {
-  var stamps: Pick<typeof Stamps, 'makeStamp'> & Pick<typeof Challenges, 'readChallenge'>
+  var proofs: Pick<typeof Solver, 'solveChallenge'> & Pick<typeof Challenges, 'readChallenge'>
 }
 
 interface Made {
-  readonly stamp: number[]
+  readonly proofOfWork: number[]
   readonly tookMs: number
   readonly frames: number
   /** The longest time without a painted frame. */
@@ -36,8 +36,8 @@ beforeAll(async () => {
   // Minified, as it is published. The program of the Worker is the text of functions, and must
   // survive that.
   script = await pageScript(
-    'stamps',
-    `export { makeStamp } from './client/core/edge/proof-of-work.ts'
+    'proofs of work',
+    `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
 export { readChallenge } from './protocol/core/crypto/admission/challenge.ts'`,
   )
   browser = await TestBrowser.launch()
@@ -56,7 +56,7 @@ function challengeOf(bits: number): number[] {
   return [...bytes]
 }
 
-/** Opens a page with makeStamp. Workers are allowed, forbidden by the policy of the page, or missing. */
+/** Opens a page with solveChallenge. Workers are allowed, forbidden by the policy of the page, or missing. */
 async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): Promise<Page> {
   page = await browser.page()
   await page.evaluate((how) => {
@@ -77,7 +77,7 @@ function make(page: Page, challenge: number[]): Promise<Made> {
 
 /** Runs in the page. */
 async function makeInPage(task: { challenge: number[]; place: number[] }): Promise<Made> {
-  const challenge = stamps.readChallenge(Uint8Array.from(task.challenge))
+  const challenge = proofs.readChallenge(Uint8Array.from(task.challenge))
   if (challenge === undefined) throw new Error('no challenge')
   let [frames, longestMs, lastMs, going] = [0, 0, performance.now(), true]
   const painted = () => {
@@ -91,19 +91,19 @@ async function makeInPage(task: { challenge: number[]; place: number[] }): Promi
   lastMs = performance.now()
   requestAnimationFrame(painted)
   const beganMs = performance.now()
-  const stamp = await stamps.makeStamp(challenge, Uint8Array.from(task.place))
+  const proofOfWork = await proofs.solveChallenge(challenge, Uint8Array.from(task.place))
   const tookMs = performance.now() - beganMs
   going = false
   longestMs = Math.max(longestMs, performance.now() - lastMs)
-  return { stamp: [...stamp], tookMs, frames, longestMs }
+  return { proofOfWork: [...proofOfWork], tookMs, frames, longestMs }
 }
 
 const isGood = (made: Made, challenge: number[], bits: number) =>
-  isStamped(
+  isValidProofOfWork(
     hash,
     { bytes: Uint8Array.from(challenge), bits, scope: 1, timeMs: 0 },
     PLACE,
-    Uint8Array.from(made.stamp),
+    Uint8Array.from(made.proofOfWork),
   )
 
 describe('proof of work of the default difficulty', () => {
@@ -136,10 +136,10 @@ describe('aborted proof of work', () => {
     // This difficulty would take minutes.
     const answer = await page.evaluate(
       async ({ challenge, place }) => {
-        const hard = stamps.readChallenge(Uint8Array.from(challenge))
+        const hard = proofs.readChallenge(Uint8Array.from(challenge))
         if (hard === undefined) throw new Error('no challenge')
         const stop = new AbortController()
-        const made = stamps.makeStamp(hard, Uint8Array.from(place), { signal: stop.signal })
+        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: stop.signal })
         await new Promise((resolve) => setTimeout(resolve, 300))
         const atMs = performance.now()
         stop.abort()
@@ -160,9 +160,9 @@ describe('aborted proof of work', () => {
     const page = await open()
     const code = await page.evaluate(
       async ({ challenge, place }) => {
-        const hard = stamps.readChallenge(Uint8Array.from(challenge))
+        const hard = proofs.readChallenge(Uint8Array.from(challenge))
         if (hard === undefined) throw new Error('no challenge')
-        const made = stamps.makeStamp(hard, Uint8Array.from(place), { signal: AbortSignal.abort() })
+        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: AbortSignal.abort() })
         return made.catch((error) => error.code)
       },
       { challenge: challengeOf(22), place: [...PLACE] },

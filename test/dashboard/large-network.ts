@@ -121,7 +121,7 @@ export class LargeNetwork {
         puts: 61,
         refusals: {},
       },
-      refusals: { 'rate-limited': 214, 'pass-expired': 61, 'room-full': 32, 'bad-stamp': 11 },
+      refusals: { 'rate-limited': 214, 'pass-expired': 61, 'room-full': 32, 'bad-proof-of-work': 11 },
       history: historyOf(this.#atMs, peers.length, rooms.length, direct, links.length - direct),
     }
   }

@@ -8,7 +8,7 @@ import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
-const OURS = { node: { era: 2_976, stamp: Uint8Array.of(1, 2, 3, 4) }, edges: ['https://a.example/'] }
+const OURS = { node: { era: 2_976, proofOfWork: Uint8Array.of(1, 2, 3, 4) }, edges: ['https://a.example/'] }
 
 /** Returns an announcement that leaves about this many bytes free. */
 function leaving(bytes: number) {

@@ -15,7 +15,7 @@ const FULL: Announcement = {
   rooms: ['lobby', 'Zimmer 7'],
   mailbox: true,
   region: 'weur',
-  node: { era: 2_976, stamp: Uint8Array.of(0, 1, 2, 255) },
+  node: { era: 2_976, proofOfWork: Uint8Array.of(0, 1, 2, 255) },
 }
 const said = (fields: object) => tryDecodeAnnouncement(utf8(JSON.stringify(fields)))
 const PLAIN = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
@@ -23,7 +23,7 @@ const PLAIN = { addresses: [], capabilities: [], rooms: [], mailbox: false, regi
 describe('announcement', () => {
   it('announcement: is encoded as this JSON', () => {
     expect(new TextDecoder().decode(encodeAnnouncement(FULL))).toBe(
-      '{"addresses":["wss://edge.example/v1","waypost:peer"],"capabilities":["relay","mesh/1"],"rooms":["lobby","Zimmer 7"],"mailbox":true,"region":"weur","node":{"era":2976,"stamp":"AAEC_w"}}',
+      '{"addresses":["wss://edge.example/v1","waypost:peer"],"capabilities":["relay","mesh/1"],"rooms":["lobby","Zimmer 7"],"mailbox":true,"region":"weur","node":{"era":2976,"proof of work":"AAEC_w"}}',
     )
   })
 
@@ -40,7 +40,7 @@ describe('announcement', () => {
         node: fc.record(
           {
             era: fc.integer({ min: 0, max: 2 ** 32 - 1 }),
-            stamp: fc.uint8Array({ minLength: 4, maxLength: 4 }),
+            proofOfWork: fc.uint8Array({ minLength: 4, maxLength: 4 }),
           },
           { noNullPrototype: true },
         ),
@@ -59,9 +59,9 @@ describe('announcement', () => {
     expect(tryDecodeAnnouncement(utf8(` ${JSON.stringify({ ...PLAIN, more: 1 }, undefined, 2)}\n`))).toEqual(
       PLAIN,
     )
-    expect(said({ ...PLAIN, node: { era: 1, stamp: 'AAAAAA', more: 1 } })?.node).toEqual({
+    expect(said({ ...PLAIN, node: { era: 1, proofOfWork: 'AAAAAA', more: 1 } })?.node).toEqual({
       era: 1,
-      stamp: new Uint8Array(4),
+      proofOfWork: new Uint8Array(4),
     })
   })
 
@@ -76,7 +76,7 @@ describe('announcement', () => {
     ['one of 128 letters', { rooms: [long(128)] }],
     ['a region of 16', { region: long(16) }],
     ['four edges', { edges: ['a', 'b', 'c', 'd'] }],
-    ['the last era', { node: { era: 2 ** 32 - 1, stamp: 'AAAAAA' } }],
+    ['the last era', { node: { era: 2 ** 32 - 1, proofOfWork: 'AAAAAA' } }],
   ])('announcement: may have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeDefined()
   })
@@ -108,13 +108,13 @@ describe('announcement', () => {
     ['an edge that is no address', { edges: ['a b'] }],
     ['edges that are no list', { edges: 'https://a/' }],
     ['a node that is nothing', { node: null }],
-    ['a node without a stamp', { node: { era: 1 } }],
-    ['a node of no era', { node: { era: 1.5, stamp: 'AAAAAA' } }],
-    ['a node before 1970', { node: { era: -1, stamp: 'AAAAAA' } }],
-    ['a node too late', { node: { era: 2 ** 32, stamp: 'AAAAAA' } }],
-    ['a stamp of 3 bytes', { node: { era: 1, stamp: 'AAAA' } }],
-    ['a stamp of 5 bytes', { node: { era: 1, stamp: 'AAAAAAA' } }],
-    ['a stamp of two spellings', { node: { era: 1, stamp: 'AAAAAB' } }],
+    ['a node without a proof of work', { node: { era: 1 } }],
+    ['a node of no era', { node: { era: 1.5, proofOfWork: 'AAAAAA' } }],
+    ['a node before 1970', { node: { era: -1, proofOfWork: 'AAAAAA' } }],
+    ['a node too late', { node: { era: 2 ** 32, proofOfWork: 'AAAAAA' } }],
+    ['a proof of work of 3 bytes', { node: { era: 1, proofOfWork: 'AAAA' } }],
+    ['a proof of work of 5 bytes', { node: { era: 1, proofOfWork: 'AAAAAAA' } }],
+    ['a proof of work of two spellings', { node: { era: 1, proofOfWork: 'AAAAAB' } }],
   ])('announcement: may not have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeUndefined()
   })

@@ -11,7 +11,7 @@ import { deployedWith } from '../core/rooms.edge.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { allows, publishes } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
-import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, stampProof } from './participants.ts'
+import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, workProof } from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 const from = (host: number) => ({ 'CF-Connecting-IP': `203.0.113.${host}` })
@@ -19,23 +19,23 @@ const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array
 /** A fixed key, so that the hashes of the addresses never collide by chance. */
 const fixedOwner = (seed: number) => newOwner('default', new Uint8Array(32).fill(seed))
 
-async function stamped(owner: MailOwner, envelope: Uint8Array) {
+async function proven(owner: MailOwner, envelope: Uint8Array) {
   const { body } = await ask(`${pathOf(owner, '/prekeys')}&challenge=only`)
-  const proof = await stampProof(owner.id, bytesIn(body.challenge), envelope, {
+  const proof = await workProof(owner.id, bytesIn(body.challenge), envelope, {
     origin: ORIGIN,
     network: owner.network,
   })
-  if (proof.kind !== 'stamp') throw new Error('expected a stamp')
+  if (proof.kind !== 'proofOfWork') throw new Error('expected a proof of work')
   return { priority: 'normal', ttlS: 3_600, proof, envelope } as const
 }
 
-async function newStamp(owner: MailOwner, content = new Uint8Array()): Promise<string> {
-  const { proof } = await stamped(owner, content)
-  return `&stamp=${toBase64url(proof.challenge)}.${toBase64url(proof.stamp)}`
+async function newProofOfWork(owner: MailOwner, content = new Uint8Array()): Promise<string> {
+  const { proof } = await proven(owner, content)
+  return `&proof of work=${toBase64url(proof.challenge)}.${toBase64url(proof.proofOfWork)}`
 }
 
-async function getsOneTime(owner: MailOwner, headers: HeadersInit, stamp = ''): Promise<boolean> {
-  const { body } = await ask(pathOf(owner, '/prekeys') + stamp, { headers })
+async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork = ''): Promise<boolean> {
+  const { body } = await ask(pathOf(owner, '/prekeys') + proofOfWork, { headers })
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
@@ -44,7 +44,7 @@ it('mailbox: one address fills only its share, also after the mailbox slept, and
     const owner = await fixedOwner(1)
     await allows(owner)
     const send = async (host: number) => {
-      const body = encodePutRequest(await stamped(owner, newEnvelope(16 * KIB)))
+      const body = encodePutRequest(await proven(owner, newEnvelope(16 * KIB)))
       return (await ask(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body })).status
     }
     for (let n = 0; n < 16; n++) await send(100)
@@ -59,21 +59,22 @@ it('prekeys: one address gets only its share, even with work, and ten newcomers 
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10
     await publishes(owner, await publicationOf(owner, count))
     for (let n = 0; n < count; n++) {
-      await getsOneTime(owner, from(101), await newStamp(owner))
+      await getsOneTime(owner, from(101), await newProofOfWork(owner))
       if (n % 6 === 0) await evictDurableObject(mailboxObject(owner.id))
     }
     for (let host = 1; host <= 10; host++)
-      expect(await getsOneTime(owner, from(host), await newStamp(owner))).toBe(true)
+      expect(await getsOneTime(owner, from(host), await newProofOfWork(owner))).toBe(true)
   }))
 
-it('prekeys: after the free draws each needs a new valid stamp, until the next publication', () =>
+it('prekeys: after the free draws each needs a new valid proof of work, until the next publication', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
     for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) expect(await getsOneTime(owner, {})).toBe(true)
-    const [valid, wrong] = [await newStamp(owner), await newStamp(owner, Uint8Array.of(1))]
+    const [valid, wrong] = [await newProofOfWork(owner), await newProofOfWork(owner, Uint8Array.of(1))]
     const results: boolean[] = []
-    for (const stamp of ['', wrong, valid, valid]) results.push(await getsOneTime(owner, {}, stamp))
+    for (const proofOfWork of ['', wrong, valid, valid])
+      results.push(await getsOneTime(owner, {}, proofOfWork))
     expect(results).toEqual([false, false, true, false])
     await publishes(owner, await publicationOf(owner, 2))
     expect(await getsOneTime(owner, {})).toBe(true)

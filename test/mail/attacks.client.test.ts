@@ -246,7 +246,7 @@ describe('malicious peer', () => {
     await bob.mail.send('welcome', { to: alice.id })
     await expect.poll(alice.messages).toEqual(['welcome'])
     await alice.mail.send('three', { to: bob.id })
-    expect(kinds.slice(0, 2)).toEqual(['stamp', 'stamp'])
+    expect(kinds.slice(0, 2)).toEqual(['proofOfWork', 'proofOfWork'])
     expect(kinds.at(-1)).toBe('access')
   })
 

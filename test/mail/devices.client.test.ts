@@ -186,22 +186,22 @@ it('networks: one identity has a separate inbox and outbox in each', async () =>
   expect(playingBob.messages()).toEqual(['move'])
 })
 
-it('first message: the sender makes a stamp for a one-time prekey after an attacker took the free ones', async () => {
+it('first message: the sender makes a proof of work for a one-time prekey after an attacker took the free ones', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
   for (let n = 0; n < MAILBOX_FREE_DRAWS; n++)
     await (await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).text()
-  const stampsNeeded: boolean[] = []
+  const proofsNeeded: boolean[] = []
   const realFetch = fetch
   const observer = vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
     const response = await realFetch(url, init)
     if (String(url).includes(`${bob.id}/prekeys`))
-      stampsNeeded.push(((await response.clone().json()) as { stampNeeded: boolean }).stampNeeded)
+      proofsNeeded.push(((await response.clone().json()) as { proofOfWorkNeeded: boolean }).proofOfWorkNeeded)
     return response
   })
   onTestFinished(() => observer.mockRestore())
   await alice.mail.send('hello', { to: bob.id })
   await expect.poll(bob.messages).toEqual(['hello'])
-  expect(stampsNeeded).toEqual([true, false])
+  expect(proofsNeeded).toEqual([true, false])
 })
 
 it('access rules: a mailbox that the thief of a pass closed opens again when its owner starts', async () => {

@@ -21,8 +21,8 @@ const REFUSALS_EVER = {
   3: 'over-quota',
   4: 'rate-limited',
   5: 'bad-access',
-  6: 'bad-stamp',
-  7: 'stale-stamp',
+  6: 'bad-proof-of-work',
+  7: 'stale-proof-of-work',
   8: 'blocked',
   9: 'no-such-mailbox',
   10: 'internal',
@@ -31,7 +31,7 @@ const REFUSALS_EVER = {
 
 describeNumbers([
   ['mail frames', MAIL_FRAME, FRAMES_EVER],
-  ['mail proofs', MAIL_PROOF, { 1: 'access', 2: 'stamp' }],
+  ['mail proofs', MAIL_PROOF, { 1: 'access', 2: 'proofOfWork' }],
   ['mail refusals', MAIL_REFUSAL, REFUSALS_EVER],
 ])
 

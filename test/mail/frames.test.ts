@@ -30,7 +30,7 @@ const priority = fc.constantFrom(...PRIORITIES)
 const proof: fc.Arbitrary<Proof> = fc.oneof(
   fc.record({ kind: fc.constant('access' as const), day: u32, mac: exactly(16) }, { noNullPrototype: true }),
   fc.record(
-    { kind: fc.constant('stamp' as const), challenge: exactly(32), stamp: exactly(64) },
+    { kind: fc.constant('proofOfWork' as const), challenge: exactly(32), proofOfWork: exactly(64) },
     { noNullPrototype: true },
   ),
 )
@@ -190,7 +190,7 @@ describe('README of mailboxes', () => {
   it('README of mailboxes: shows every frame', () => {
     const shown = blocks.map((block) => decodeMail(annotated(block).bytes).kind)
     expect(new Set(shown)).toEqual(new Set(KINDS))
-    expect(Object.keys(MAIL_PROOF)).toEqual(['access', 'stamp'])
+    expect(Object.keys(MAIL_PROOF)).toEqual(['access', 'proofOfWork'])
   })
 })
 

@@ -4,8 +4,8 @@
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from '../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
@@ -125,7 +125,7 @@ export class HostileEdge {
     const [, , what, id = '', rest] = url.pathname.split('/')
     if (what === 'bootstrap') return { status: 200, body: this.#bootstrap() }
     if (what === 'passes') {
-      const key = body.subarray(CHALLENGE_BYTES + STAMP_BYTES).subarray(0, SIZES.signaturePublicKey)
+      const key = body.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES).subarray(0, SIZES.signaturePublicKey)
       return { status: 200, body: { pass: await passFor(await peerIdOf(hash, key)) } }
     }
     if (what !== 'mailboxes') return { status: 404 }
@@ -309,7 +309,7 @@ function publish(box: Box, body: Uint8Array): Answer {
 
 function challengeOf(scope: number, bits: number): Uint8Array {
   const challenge = new Uint8Array(CHALLENGE_BYTES)
-  challenge.set([scope, bits, STAMP_PUZZLES], 4)
+  challenge.set([scope, bits, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
   return challenge
 }

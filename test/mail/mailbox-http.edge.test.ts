@@ -20,7 +20,7 @@ import {
   newEnvelope,
   newOwner,
   publicationOf,
-  stampProof,
+  workProof,
 } from './participants.ts'
 import { pathOf } from './socket.edge.ts'
 
@@ -96,16 +96,21 @@ describe('envelopes over HTTP', () => {
     await deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
       const { body } = await ask(pathOf(owner, '/prekeys'))
-      expect(body).toEqual({ bundle: null, challenge: expect.any(String), difficulty: 4, stampNeeded: false })
+      expect(body).toEqual({
+        bundle: null,
+        challenge: expect.any(String),
+        difficulty: 4,
+        proofOfWorkNeeded: false,
+      })
       const envelope = newEnvelope()
       const place = { origin: ORIGIN, network: 'default' }
-      const proof = await stampProof(owner.id, bytesIn(body.challenge), envelope, place)
+      const proof = await workProof(owner.id, bytesIn(body.challenge), envelope, place)
       const request = { priority: 'normal', ttlS: 60, proof, envelope } as const
       expect((await put(owner, request)).status).toBe(201)
       const replayed = await put(other, request)
-      expect([replayed.status, replayed.body.error.code]).toEqual([403, 'bad-stamp'])
+      expect([replayed.status, replayed.body.error.code]).toEqual([403, 'bad-proof-of-work'])
       const onAnother = await put(owner, { ...request, envelope: newEnvelope() })
-      expect([onAnother.status, onAnother.body.error.code]).toEqual([403, 'bad-stamp'])
+      expect([onAnother.status, onAnother.body.error.code]).toEqual([403, 'bad-proof-of-work'])
       await allows(owner, [], false)
       const blocked = await put(owner, request)
       expect([blocked.status, blocked.body.error.code]).toEqual([403, 'blocked'])
@@ -301,7 +306,7 @@ describe('prekeys over HTTP', () => {
     const challenge = bytesIn(answered.body.challenge)
     const envelope = newEnvelope()
     const at = { origin: ORIGIN, network: owner.network }
-    const proof = await stampProof(owner.id, challenge, envelope, at)
+    const proof = await workProof(owner.id, challenge, envelope, at)
     expect((await put(owner, { priority: 'normal', ttlS: 60, proof, envelope })).status).toBe(201)
     const other = await ask(pathOf(owner, '/prekeys').concat('&challenge=all'))
     expect([other.status, other.body.error.code]).toEqual([400, 'malformed'])

@@ -162,9 +162,12 @@ describe('outbox: refusals', () => {
   it.each(['unreachable', 'rate-limited', 'internal'] as const)('outbox: waits after %s', (reason) => {
     expect(refused(reason)).toEqual({ words: [], left: 1 })
   })
-  it.each(['bad-access', 'bad-stamp', 'stale-stamp'] as const)('outbox: a new proof after %s', (reason) => {
-    expect(refused(reason)).toEqual({ words: ['put a 0'], left: 1 })
-  })
+  it.each(['bad-access', 'bad-proof-of-work', 'stale-proof-of-work'] as const)(
+    'outbox: a new proof after %s',
+    (reason) => {
+      expect(refused(reason)).toEqual({ words: ['put a 0'], left: 1 })
+    },
+  )
   it.each([
     ['no-such-mailbox', 'no-mailbox'],
     ['over-quota', 'full'],

@@ -3,9 +3,9 @@
 
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../protocol/core/admission/limits.ts'
-import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../protocol/core/admission/proof-of-work-solver.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { concat, SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
@@ -61,7 +61,7 @@ export async function accessProof(
 }
 
 /** Returns a proof of work, which an unknown sender needs. */
-export async function stampProof(
+export async function workProof(
   mailbox: Uint8Array,
   challenge: Uint8Array,
   envelope: Uint8Array,
@@ -70,10 +70,10 @@ export async function stampProof(
   const read = readChallenge(challenge)
   if (read === undefined) throw new Error('no challenge')
   const resource = await mailResource(hash, await audienceOf(hash, origin, network), mailbox)
-  const place = await stampPlace(hash, resource, await envelopeHash(hash, envelope))
-  const searcher = stampSearcher(sha256Block(), challenge, place, read.bits, STAMP_PUZZLES)
+  const place = await proofOfWorkBinding(hash, resource, await envelopeHash(hash, envelope))
+  const searcher = nonceSearcher(sha256Block(), challenge, place, read.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
-  return { kind: 'stamp', challenge, stamp: searcher.stamp() }
+  return { kind: 'proofOfWork', challenge, proofOfWork: searcher.proofOfWork() }
 }
 
 export type EnvelopeTerms = Partial<Pick<PutRequest, 'priority' | 'ttlS' | 'envelope'>>

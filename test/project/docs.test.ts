@@ -3,9 +3,7 @@
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { IDENTITY_HINTS } from '../../client/core/identity/identity-manager.ts'
 import { HINTS } from '../../protocol/core/base/errors.ts'
-import { LATE_HINTS } from '../../protocol/core/base/late-errors.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { root } from '../../scripts/paths.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
@@ -98,7 +96,6 @@ describe('documents', () => {
   })
 
   it('error codes: each has a hint that is a sentence', () => {
-    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS, ...LATE_HINTS }))
-      expect(hint).toMatch(/^[A-Z].+[.?]$/)
+    for (const hint of Object.values(HINTS)) expect(hint).toMatch(/^[A-Z].+[.?]$/)
   })
 })

@@ -12,7 +12,7 @@ const NAME = `places of ${BITS} bits`
 const FILE = /\/protocol\/dht\/limits\.ts$/
 
 function cheapened(code: string): string {
-  const cheap = code.replace(/(DHT_NODE_STAMP_BITS = )\d+/, `$1${BITS}`)
+  const cheap = code.replace(/(DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, `$1${BITS}`)
   if (cheap === code) throw new Error('nothing there says what a place costs')
   return cheap
 }

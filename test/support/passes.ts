@@ -6,7 +6,7 @@ import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
-import { stampPlace } from '../../protocol/core/admission/proof-of-work.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
@@ -47,5 +47,5 @@ export async function bidForPass(hash: Hash, origin: string, network: string, pu
     audienceOf(hash, origin, network),
     peerIdOf(hash, publicKey),
   ])
-  return { audience, subject, place: await stampPlace(hash, audience, subject) }
+  return { audience, subject, place: await proofOfWorkBinding(hash, audience, subject) }
 }

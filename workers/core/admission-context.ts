@@ -3,7 +3,7 @@
 
 import { difficulty, PassLoad } from '../../protocol/core/admission/difficulty.ts'
 import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
-import { PASSES_PER_SECOND_CALM, STAMP_BITS_MAX } from '../../protocol/core/admission/limits.ts'
+import { PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
 import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
 import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
 import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
@@ -69,7 +69,8 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
     load,
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
     isCalm: (nowMs) => load.perSecond(nowMs) <= PASSES_PER_SECOND_CALM,
-    bits: (nowMs, extra = 0) => Math.min(STAMP_BITS_MAX, difficulty(load.perSecond(nowMs), base) + extra),
+    bits: (nowMs, extra = 0) =>
+      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), base) + extra),
   }
 }
 

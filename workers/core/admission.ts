@@ -15,7 +15,7 @@ import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/roo
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'
-import { admitNewcomer, type EdgeContext, leastStampBits, type PeerAccess } from './feature.ts'
+import { admitNewcomer, type EdgeContext, minProofOfWorkBits, type PeerAccess } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-buckets.ts'
 import type { HttpRefusal } from './refusal.ts'
@@ -52,7 +52,7 @@ export async function passChallenge(
   const address = limitedAddress(c.req.raw, env)
   const isFree = isCalm(nowMs) && hasFreePass(env, address, nowMs)
   const usual = isFree ? 0 : bits(nowMs, extraBits(env, address, network, nowMs))
-  const difficulty = Math.max(usual, leastStampBits(c))
+  const difficulty = Math.max(usual, minProofOfWorkBits(c))
   const resource = await audienceOf(hash, new URL(c.req.url).origin, network)
   const terms = { scope: SCOPE.pass, resource }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
@@ -75,7 +75,7 @@ export async function issuePass(
   const given = await decidePass(
     context,
     body,
-    { origin, network: c.get('network'), socket, bitsMin: leastStampBits(c), takeFree },
+    { origin, network: c.get('network'), socket, bitsMin: minProofOfWorkBits(c), takeFree },
     nowMs,
   )
   if (typeof given !== 'string') context.load.note(nowMs)

@@ -111,7 +111,7 @@ export async function ownMailbox(c: EdgeContext): Promise<MailboxStub | Response
 }
 
 /** Returns the hash of this origin and network. A sender's proof of work must be made for it. */
-export async function stampAudience(c: EdgeContext): Promise<Uint8Array> {
+export async function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
   const { hash } = await passCheck(c.env)
   return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
 }

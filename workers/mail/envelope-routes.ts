@@ -31,9 +31,9 @@ import {
   deviceMailbox,
   mailboxQuery,
   OWNER,
+  proofOfWorkAudience,
   refuseUnknownDevice,
   SENDER,
-  stampAudience,
 } from './admission.ts'
 import { senderAddress } from './sender.ts'
 
@@ -69,9 +69,9 @@ export const envelopeRoutes: Routes = {
     answers: { 200: json('It was stored before', StoredEnvelope), 201: json('It is stored', StoredEnvelope) },
     errors: {
       400: ['malformed'],
-      403: ['bad-access', 'bad-stamp', 'blocked'],
+      403: ['bad-access', 'bad-proof-of-work', 'blocked'],
       404: ['no-such-mailbox'],
-      410: ['stale-stamp'],
+      410: ['stale-proof-of-work'],
       415: ['unsupported-media-type'],
       507: ['over-quota'],
     },
@@ -121,11 +121,11 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
     403,
     'the access MAC is wrong; make it with a current access key, for this mailbox, envelope and day',
   ],
-  'bad-stamp': [
+  'bad-proof-of-work': [
     403,
-    'the stamp is wrong; make it for this mailbox and envelope, from the challenge in the proof',
+    'the proof of work is wrong; make it for this mailbox and envelope, from the challenge in the proof',
   ],
-  'stale-stamp': [
+  'stale-proof-of-work': [
     410,
     'the challenge has expired; get a new one from GET /v1/mailboxes/:id/prekeys?challenge=only',
   ],
@@ -147,7 +147,7 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
   const { outcome, id } = await stub.put(
-    await stampAudience(c),
+    await proofOfWorkAudience(c),
     body,
     await senderAddress(c),
     await payerOf(c),

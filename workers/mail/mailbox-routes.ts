@@ -49,10 +49,10 @@ import {
   mailboxOf,
   mailboxQuery,
   OWNER,
+  proofOfWorkAudience,
   refuseUnknownDevice,
   registerDevice,
   SENDER,
-  stampAudience,
 } from './admission.ts'
 import { prekeyDrawOf } from './sender.ts'
 
@@ -61,7 +61,7 @@ const DrawnPrekeys = object(
     bundle: nullable(base64url),
     challenge: base64url,
     difficulty: count,
-    stampNeeded: described('Ask again with `stamp` to get a one-time prekey', flag),
+    proofOfWorkNeeded: described('Ask again with `proofOfWork` to get a one-time prekey', flag),
   },
   'DrawnPrekeys',
 )
@@ -75,10 +75,10 @@ const DeviceList = object(
 const AccessRulesBody = object(
   {
     keys: described(
-      'A sender with one of these keys needs no stamp',
+      'A sender with one of these keys needs no proof of work',
       list(base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
     ),
-    strangers: described('Other senders may write with a stamp', flag),
+    strangers: described('Other senders may write with a proof of work', flag),
   },
   'AccessRules',
 )
@@ -126,7 +126,7 @@ export const mailboxRoutes: Routes = {
     handler: publishPrekeys,
   },
   'GET /v1/mailboxes/:id/prekeys': {
-    summary: 'Draw prekeys for a first message, and a challenge for its stamp',
+    summary: 'Draw prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
     // Sending a message begins with this request.
     priority: 'normal',
@@ -134,8 +134,8 @@ export const mailboxRoutes: Routes = {
     query: {
       ...query,
       challenge: described('A new challenge alone. It uses up no prekey', only('only')),
-      stamp: described(
-        '`<challenge>.<stamp>` in base64url, for an empty envelope',
+      proofOfWork: described(
+        '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
         text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
       ),
     },
@@ -208,14 +208,14 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   if (stub === undefined) return refuseUnknownDevice(c)
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
-  const resource = await mailResource(hash, await stampAudience(c), id)
+  const resource = await mailResource(hash, await proofOfWorkAudience(c), id)
   const draw = async () => stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, resource }))
   const drawn = isChallengeOnly
     ? (await stub.opened()) && {}
     : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
   if (!drawn)
     return refuse(c, 404, 'no-such-mailbox', 'this mailbox does not exist; its owner must open it first')
-  const { head, oneTime, stampNeeded = false }: PrekeyDrawResult = drawn
+  const { head, oneTime, proofOfWorkNeeded = false }: PrekeyDrawResult = drawn
 
   const nowMs = Date.now()
   const difficulty = bits(nowMs, extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs))
@@ -226,7 +226,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     bundle,
     challenge: toBase64url(challenge),
     difficulty,
-    stampNeeded,
+    proofOfWorkNeeded,
   }
   return c.json(body, 200, NO_STORE)
 }

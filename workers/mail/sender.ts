@@ -1,11 +1,11 @@
-// What a mailbox learns about a sender: a hash of its network address, and its stamp for a prekey.
+// What a mailbox learns about a sender: a hash of its network address, and its proof of work for a prekey.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
-  PREKEY_STAMP_CONTENT,
+  PREKEY_PROOF_CONTENT,
   type ProofContext,
   senderSource,
-  verifyStamp,
+  verifyProofOfWork,
 } from '../../protocol/mail/crypto/put-proof.ts'
 import type { PrekeyDraw } from '../../protocol/mail/mailbox/types.ts'
 import type { EdgeContext } from '../core/feature.ts'
@@ -15,15 +15,17 @@ export function senderAddress(c: EdgeContext): Promise<string | undefined> {
   return addressTag(c.req.raw, c.env)
 }
 
-/** An invalid stamp counts as a missing one. */
+/** An invalid proof of work counts as a missing one. */
 export async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
   const source = await senderSource(keys.hash, keys.mailbox, await senderAddress(c))
-  const [challenge, stamp] = (c.req.query('stamp') ?? '').split('.').map((part) => fromBase64url(part))
-  if (challenge === undefined || stamp === undefined) return { source, challenge: undefined }
-  const proven = await verifyStamp(
+  const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
+    .split('.')
+    .map((part) => fromBase64url(part))
+  if (challenge === undefined || proofOfWork === undefined) return { source, challenge: undefined }
+  const proven = await verifyProofOfWork(
     keys,
-    { kind: 'stamp', challenge, stamp },
-    PREKEY_STAMP_CONTENT,
+    { kind: 'proofOfWork', challenge, proofOfWork },
+    PREKEY_PROOF_CONTENT,
     Date.now(),
   )
   return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }

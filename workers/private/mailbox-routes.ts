@@ -89,7 +89,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   const put = await readExactly(c.req.raw, PUT_BYTES)
   if (put === undefined) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
-  // The audience matters only for stamps, and a body of this size has none.
+  // The audience matters only for proofs of work, and a body of this size has none.
   const { outcome, id } = await mailboxAt(c, mailbox).put(
     new Uint8Array(SIZES.hash),
     put,

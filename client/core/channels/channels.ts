@@ -3,7 +3,6 @@
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
@@ -82,7 +81,7 @@ class Requests {
     const request = this.#waiting.get(values[0] as number)
     if (request?.tab.connectionId !== tab.connectionId) return this.#owner.dropped('stale')
     if (values.length > 1) request.resolve(values[1])
-    else request.reject(lateError('declined', 'request: the listener of the peer threw an error'))
+    else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }
 
   /** The reply is the first result that is not undefined. */

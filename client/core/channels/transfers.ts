@@ -6,7 +6,6 @@
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import type { ByteStream, CallOptions, FileFailure, IncomingFile, To, Transfer } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
@@ -136,7 +135,7 @@ async function awaitAnswer(stream: PeerStream): Promise<void> {
   } catch (error) {
     const { code, cause } = error as WaypostError
     if (code !== 'reset' || cause !== DECLINED) throw error
-    throw lateError('declined', 'sendFile: the peer declined the file')
+    throw new WaypostError('declined', 'sendFile: the peer declined the file')
   }
 }
 
@@ -231,7 +230,7 @@ function incomingFile(stream: PeerStream, header: unknown): IncomingFile {
         return new File([await new Response(contents).blob()], file.name, { type })
       } catch (cause) {
         stream.reset()
-        throw failure ?? lateError('storage-failed', 'accept: the file could not be stored', { cause })
+        throw failure ?? new WaypostError('storage-failed', 'accept: the file could not be stored', { cause })
       }
     },
     decline: () => stream.reset(DECLINED),
@@ -257,7 +256,7 @@ function receiveContents(
         const { done, value } = await stream.watch(reader.read(), 'the peer sent no more of the file', true)
         received += value?.length ?? 0
         if (done ? received < size : received > size)
-          throw lateError('unverified', `the file does not have ${size} bytes, as announced`)
+          throw new WaypostError('unverified', `the file does not have ${size} bytes, as announced`)
         if (!done || size === 0) options.onProgress?.(done ? 1 : received / size)
         if (done) controller.close()
         else controller.enqueue(value)

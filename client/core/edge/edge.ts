@@ -1,7 +1,7 @@
 // One edge, as the client uses it: its address, and the pass that admits the client there.
 
 import { audienceOf } from '../../../protocol/core/admission/audience.ts'
-import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/layout.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
@@ -124,9 +124,9 @@ export class Edge {
     }
     answer ??= {
       challenge: makeClientChallenge(Date.now(), suite.random),
-      stamp: new Uint8Array(STAMP_BYTES),
+      proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES),
     }
-    return encodePassRequest(answer.challenge, audience, answer.stamp, identity.key, socket)
+    return encodePassRequest(answer.challenge, audience, answer.proofOfWork, identity.key, socket)
   }
 
   /** Takes the next pass, which the edge gave. Only the edge can read it. */

@@ -2,27 +2,27 @@
 // strict content policy).
 
 import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { stampPlace } from '../../../protocol/core/admission/proof-of-work.ts'
+import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
+  type NonceSearcher,
+  nonceSearcher,
   type Sha256Block,
-  type StampSearcher,
   sha256Block,
-  stampSearcher,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 
-export interface StampTask {
+export interface ProofOfWorkTask {
   readonly challenge: Uint8Array
   readonly place: Uint8Array
   readonly bits: number
   readonly puzzles: number
 }
 
-export interface StampOptions {
+export interface ProofOfWorkOptions {
   readonly signal?: AbortSignal | undefined
 }
 
@@ -36,7 +36,7 @@ const SLICE_TRIES = 512
 /** A challenge with the work that it asks for, which may still be going on. */
 export interface ChallengeAnswer {
   readonly challenge: Challenge
-  readonly stamp: Uint8Array | Promise<Uint8Array>
+  readonly proofOfWork: Uint8Array | Promise<Uint8Array>
 }
 
 /** Answers a challenge for a pass. Resolves to undefined if no edge makes such a challenge. */
@@ -45,38 +45,44 @@ export async function answerChallenge(
   text: string,
   audience: Uint8Array,
   peer: Uint8Array,
-  options: StampOptions,
+  options: ProofOfWorkOptions,
 ): Promise<ChallengeAnswer | undefined> {
   const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
   if (challenge === undefined) return undefined
-  if (challenge.bits === 0) return { challenge, stamp: new Uint8Array(STAMP_BYTES) }
-  const place = await stampPlace(hash, audience, peer)
-  return { challenge, stamp: makeStamp(challenge, place, options) }
+  if (challenge.bits === 0) return { challenge, proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES) }
+  const place = await proofOfWorkBinding(hash, audience, peer)
+  return { challenge, proofOfWork: solveChallenge(challenge, place, options) }
 }
 
 /** Rejects with `aborted` when the signal fires. */
-export async function makeStamp(
+export async function solveChallenge(
   challenge: Challenge,
   place: Uint8Array,
-  options: StampOptions = {},
+  options: ProofOfWorkOptions = {},
 ): Promise<Uint8Array> {
-  return solve({ challenge: challenge.bytes, place, bits: challenge.bits, puzzles: STAMP_PUZZLES }, options)
+  return solve(
+    { challenge: challenge.bytes, place, bits: challenge.bits, puzzles: PROOF_OF_WORK_PUZZLES },
+    options,
+  )
 }
 
 /** Returns the nonces of the puzzles. Rejects with `aborted` when the signal fires. */
-export async function solve(task: StampTask, { signal }: StampOptions = {}): Promise<Uint8Array> {
+export async function solve(task: ProofOfWorkTask, { signal }: ProofOfWorkOptions = {}): Promise<Uint8Array> {
   throwIfAborted(signal)
   const solved = task.bits > INLINE_BITS_MAX ? await solveInWorker(task, signal) : undefined
   return solved ?? solveInSlices(task, signal)
 }
 
 /** Resolves to undefined if no Worker can be had, or if it fails. Then the work can still be done here. */
-function solveInWorker(task: StampTask, signal: AbortSignal | undefined): Promise<Uint8Array | undefined> {
+function solveInWorker(
+  task: ProofOfWorkTask,
+  signal: AbortSignal | undefined,
+): Promise<Uint8Array | undefined> {
   if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function')
     return Promise.resolve(undefined)
   // As text, because a page may be bundled by any tool, and a text needs no file of its own. So the functions in it use nothing from
   // outside themselves. If a bundler breaks that, the Worker fails.
-  const program = `(${workerLoop})(${sha256Block},${stampSearcher})`
+  const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined
   let abort = () => {}
@@ -111,28 +117,28 @@ function workerLoop(
     place: Uint8Array,
     bits: number,
     puzzles: number,
-  ) => StampSearcher,
+  ) => NonceSearcher,
 ): void {
-  addEventListener('message', (event: MessageEvent<StampTask>) => {
+  addEventListener('message', (event: MessageEvent<ProofOfWorkTask>) => {
     const { challenge, place, bits, puzzles } = event.data
     const searcher = searcherOf(block(), challenge, place, bits, puzzles)
     const turns = new MessageChannel()
     turns.port1.onmessage = () => {
-      if (searcher.step(16_384)) postMessage(searcher.stamp())
+      if (searcher.step(16_384)) postMessage(searcher.proofOfWork())
       else turns.port2.postMessage(null)
     }
     turns.port2.postMessage(null)
   })
 }
 
-async function solveInSlices(task: StampTask, signal: AbortSignal | undefined): Promise<Uint8Array> {
+async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal | undefined): Promise<Uint8Array> {
   const { challenge, place, bits, puzzles } = task
-  const searcher = stampSearcher(sha256Block(), challenge, place, bits, puzzles)
+  const searcher = nonceSearcher(sha256Block(), challenge, place, bits, puzzles)
   const { port1, port2 } = new MessageChannel()
   try {
     for (;;) {
       const untilMs = performance.now() + SLICE_MS
-      while (performance.now() < untilMs) if (searcher.step(SLICE_TRIES)) return searcher.stamp()
+      while (performance.now() < untilMs) if (searcher.step(SLICE_TRIES)) return searcher.proofOfWork()
       await nextTurn(port1, port2)
       throwIfAborted(signal)
     }
@@ -159,5 +165,5 @@ function throwIfAborted(signal: AbortSignal | undefined): void {
 }
 
 function aborted(signal: AbortSignal | undefined): WaypostError {
-  return new WaypostError('aborted', 'the work for a stamp was aborted', { cause: signal?.reason })
+  return new WaypostError('aborted', 'the work for a proof of work was aborted', { cause: signal?.reason })
 }

@@ -2,7 +2,6 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import {
   decodeEntry,
@@ -106,7 +105,7 @@ export async function encryptedStorage(
       return async (changes) => {
         if (await commit(changes, fence)) return
         onLost()
-        throw lateError(
+        throw new WaypostError(
           'storage-failed',
           `the commit was refused because another tab has taken over '${name}'`,
         )

@@ -1,7 +1,7 @@
 // Creates, opens, lists, exports, imports and forgets the identities that a device keeps.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { type IdentityErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -91,19 +91,6 @@ function takeOption<Name extends string>(
 
 // Failures of identities that a device keeps, and what to do about each.
 
-export const IDENTITY_HINTS: Readonly<Record<IdentityErrorCode, string>> = {
-  'identity-unknown': 'See `identities.list()` for the names on this device.',
-  'identity-taken': 'Choose another name, or forget the old identity first.',
-  'identity-locked': 'Give the passphrase: `identity: { name, passphrase }`.',
-  'identity-damaged': 'Restore a backup with `identities.import`.',
-  'wrong-passphrase': 'Ask for the passphrase again.',
-  'backup-damaged': 'Copy the whole backup, and use a package of the same version.',
-}
-
-function identityError(code: IdentityErrorCode, problem: string): WaypostError {
-  return new WaypostError(code, problem, { hint: IDENTITY_HINTS[code] })
-}
-
 /** Opens an identity for connect(). Creates it if this name is new. */
 export async function openPersistentIdentity(
   chosen: IdentityChoice,
@@ -162,7 +149,7 @@ async function exportBackup(
   return text
 }
 
-const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [IdentityErrorCode, string]>> = {
+const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [ErrorCode, string]>> = {
   damaged: ['backup-damaged', 'this text is not a complete backup; copy all of it'],
   newer: ['backup-damaged', 'this backup is from a newer version of Waypost; update this application'],
   'wrong-passphrase': ['wrong-passphrase', 'the passphrase of the backup is wrong'],
@@ -181,10 +168,10 @@ async function importBackup(
   const lock = takeOption('import', 'lock', options)
   const { device, keeping } = await deviceFor(directory)
   const taken = () =>
-    identityError('identity-taken', `there is already an identity '${name}' ${device.where}`)
+    new WaypostError('identity-taken', `there is already an identity '${name}' ${device.where}`)
   if ((await read(device, name)) !== undefined) throw taken()
   const root = await openBackup(keeping, backup, passphrase)
-  if (typeof root === 'string') throw identityError(...BACKUP_CODES[root])
+  if (typeof root === 'string') throw new WaypostError(...BACKUP_CODES[root])
   const secrets = newSecrets(keeping.suite.random, root)
   const database = await device.open(name)
   try {
@@ -253,7 +240,7 @@ async function add(
   return (await database.add({ id, locked, sealed, key })) ? id : undefined
 }
 
-const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityErrorCode, string]>> = {
+const OPEN_CODES: Readonly<Record<OpenProblem, readonly [ErrorCode, string]>> = {
   damaged: ['identity-damaged', 'is damaged; forget it and import a backup'],
   locked: ['identity-locked', 'needs its passphrase'],
   'wrong-passphrase': ['wrong-passphrase', 'does not open with this passphrase'],
@@ -272,7 +259,7 @@ async function secretsOf(
   if (typeof secrets === 'string') {
     const [code, why] = OPEN_CODES[secrets]
     const more = !locked && secrets === 'wrong-passphrase' ? '; it has none' : ''
-    throw identityError(code, `the identity '${name}' ${device.where} ${why}${more}`)
+    throw new WaypostError(code, `the identity '${name}' ${device.where} ${why}${more}`)
   }
   const opened = await identityFromRoot(keeping.suite, secrets.root)
   if (!equalBytes(opened.id, id)) throw notFound(device, name, 'damaged')
@@ -289,9 +276,9 @@ function describe(
 
 function notFound(device: Device, name: string, stored: 'damaged' | undefined): WaypostError {
   if (stored === undefined)
-    return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
+    return new WaypostError('identity-unknown', `there is no identity '${name}' ${device.where}`)
   const [code, why] = OPEN_CODES[stored]
-  return identityError(code, `the identity '${name}' ${device.where} ${why}`)
+  return new WaypostError(code, `the identity '${name}' ${device.where} ${why}`)
 }
 
 function wipe(secrets: Secrets): void {

@@ -1,8 +1,7 @@
 // Identities in a browser: one IndexedDB database for each. Clearing the site's data or forgetting the identity closes
 // the database in all tabs.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
 import type { LockOptions } from './storage.ts'
@@ -159,6 +158,6 @@ async function attempt<Result>(work: () => Promise<Result>): Promise<Result> {
   try {
     return await work()
   } catch (cause) {
-    throw lateError('storage-failed', `IndexedDB failed: ${String(cause)}`, { cause })
+    throw new WaypostError('storage-failed', `IndexedDB failed: ${String(cause)}`, { cause })
   }
 }

@@ -5,7 +5,6 @@
 
 import { Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
@@ -216,7 +215,7 @@ async function attempt<Result>(work: () => Result): Promise<Result> {
   try {
     return work()
   } catch (cause) {
-    throw lateError('storage-failed', `the device could not store or read: ${String(cause)}`, {
+    throw new WaypostError('storage-failed', `the device could not store or read: ${String(cause)}`, {
       cause,
     })
   }

@@ -3,7 +3,6 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { PathName } from '../../../protocol/core/base/path.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -118,19 +117,19 @@ function rejectionError(cause: Rejection): WaypostError {
         { cause },
       )
     case 'invalid':
-      return lateError(
+      return new WaypostError(
         'declined',
         "the peer rejected the message, because it does not match the channel's schema",
         { cause },
       )
     case 'overloaded':
-      return lateError(
+      return new WaypostError(
         'declined',
         'the peer rejected the message, because too many are already waiting for a listener there',
         { cause },
       )
     case 'unwanted':
-      return lateError('declined', 'the peer rejected the message', { cause })
+      return new WaypostError('declined', 'the peer rejected the message', { cause })
   }
 }
 

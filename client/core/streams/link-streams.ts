@@ -2,7 +2,6 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
@@ -141,20 +140,20 @@ export class LinkStreams {
           return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
             hint: 'The peer can allow more time with `timeoutMs`.',
           })
-        return lateError(
+        return new WaypostError(
           'reset',
           why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
           { cause: code },
         )
       }
       case 'refused':
-        return lateError(
+        return new WaypostError(
           failure.reason === 'not-allowed' ? 'not-allowed' : 'declined',
           REFUSALS[failure.reason],
           { cause: failure.reason },
         )
       case 'over-window':
-        return lateError('reset', 'the peer exceeded the window of the stream')
+        return new WaypostError('reset', 'the peer exceeded the window of the stream')
       case 'lost':
         if (this.#isClosing) return new WaypostError('closed', 'this Waypost is closed')
         return new WaypostError(

@@ -4,7 +4,6 @@
 // it asks the machine when the stream last made progress, and either waits on or fails the stream on both sides.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lateError } from '../../../protocol/core/base/late-errors.ts'
 import { Queue } from '../../../protocol/core/base/queue.ts'
 import type { Share } from '../../../protocol/core/base/shares.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -200,7 +199,7 @@ export class PeerStream implements WaypostStream {
 
   refuse(reason: StreamRefusal): void {
     this.#port.dispatch({ kind: 'refuse', stream: this.id, reason })
-    this.breakOff(lateError('declined', `the stream was refused by this side (${reason})`))
+    this.breakOff(new WaypostError('declined', `the stream was refused by this side (${reason})`))
   }
 
   reset(code = 0): void {

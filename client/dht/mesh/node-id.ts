@@ -4,7 +4,7 @@ import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { checkNode, eraOf, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/frame-types.ts'
-import { NODE_STAMP_BYTES, type NodeClaim } from '../../../protocol/dht/records/announcement.ts'
+import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { type Storage, solve } from '../../core/index.ts'
 
 const STORED_AS = 'claim'
@@ -35,8 +35,8 @@ export async function ownNode(
     if (id !== undefined) return { id, claim: kept }
   }
   const era = eraOf(dateMs)
-  const stamp = await solve(await nodePuzzle(hash, peer, era), { signal })
-  const claim = { era, stamp }
+  const proofOfWork = await solve(await nodePuzzle(hash, peer, era), { signal })
+  const claim = { era, proofOfWork }
   await storage.commit(new Map([[STORED_AS, writeClaim(new Writer(), claim).done()]])).catch(() => {})
   return { id: await nodeId(hash, peer, claim), claim }
 }
@@ -77,15 +77,15 @@ export function decodePresence(bytes: Uint8Array): Presence | undefined {
   return { isKeeper: keeper === 1, claim }
 }
 
-function writeClaim(to: Writer, { era, stamp }: NodeClaim): Writer {
-  return to.u32(era).bytes(stamp)
+function writeClaim(to: Writer, { era, proofOfWork }: NodeClaim): Writer {
+  return to.u32(era).bytes(proofOfWork)
 }
 
 function readClaim(bytes: Uint8Array | undefined): NodeClaim | undefined {
   if (bytes === undefined) return undefined
   try {
     const from = new Reader(bytes)
-    const claim = { era: from.u32(), stamp: from.bytes(NODE_STAMP_BYTES).slice() }
+    const claim = { era: from.u32(), proofOfWork: from.bytes(NODE_PROOF_OF_WORK_BYTES).slice() }
     from.end()
     return claim
   } catch (error) {

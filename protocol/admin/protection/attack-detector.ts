@@ -1,12 +1,12 @@
 // Finds attacks among the requests of one isolate. An attack is a pattern with many requests, nearly all of them refused.
-// It must first solve the hardest stamps, and is then blocked.
+// It must first solve the hardest proofs of work, and is then blocked.
 
 import {
   ATTACK_BLOCK_MS,
+  ATTACK_PROOF_OF_WORK_MS,
   ATTACK_QUIET_MS,
   ATTACK_REFUSED_SHARE,
   ATTACK_SOURCE_SHARE,
-  ATTACK_STAMPS_MS,
   ATTACK_WINDOW_MS,
   PATTERNS_MAX,
   SOURCES_MAX,
@@ -74,7 +74,7 @@ export class AttackDetector {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     const attack = this.#active(key, nowMs) ?? this.#begin(key, pattern, nowMs)
     if (attack?.isBlocked === false) {
-      attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_STAMPS_MS
+      attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_PROOF_OF_WORK_MS
       attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
     }
     return attack

@@ -16,8 +16,8 @@ export const SOURCES_MAX = 256
 export const FLOOD_FACTOR = 4
 /** Patterns that an isolate counts, and attacks that it remembers. Above: the least busy pattern is replaced. */
 export const PATTERNS_MAX = 64
-/** An attack must solve the hardest stamps for this long. If it still goes on, it is blocked. */
-export const ATTACK_STAMPS_MS = 60_000
+/** An attack must solve the hardest proofs of work for this long. If it still goes on, it is blocked. */
+export const ATTACK_PROOF_OF_WORK_MS = 60_000
 export const ATTACK_BLOCK_MS = 600_000
 /** An attack that is not blocked ends after this time without a full window. */
 export const ATTACK_QUIET_MS = 30_000

@@ -14,8 +14,8 @@ import {
   CHALLENGE_EARLY_MS,
   CHALLENGE_LIFETIME_MS,
   CLIENT_CHALLENGE_MS,
-  STAMP_BITS_MAX,
-  STAMP_PUZZLES,
+  PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_PUZZLES,
 } from './limits.ts'
 import type { AdmissionRefusal } from './refusals.ts'
 
@@ -33,7 +33,7 @@ export interface Challenge {
 
 export interface ChallengeFor {
   readonly scope: Scope
-  /** A hash of what the stamp will be spent on, as far as the edge knows it. 32 bytes. */
+  /** A hash of what the proof of work will be spent on, as far as the edge knows it. 32 bytes. */
   readonly resource: Uint8Array
 }
 
@@ -45,10 +45,10 @@ export async function makeChallenge(
   nowMs: number,
   random: (length: number) => Uint8Array,
 ): Promise<Uint8Array> {
-  if (!Number.isInteger(bits) || bits < 0 || bits > STAMP_BITS_MAX)
-    throw new RangeError(`a challenge asks for 0 to ${STAMP_BITS_MAX} bits, not ${bits}`)
+  if (!Number.isInteger(bits) || bits < 0 || bits > PROOF_OF_WORK_BITS_MAX)
+    throw new RangeError(`a challenge asks for 0 to ${PROOF_OF_WORK_BITS_MAX} bits, not ${bits}`)
   const timeS = Math.floor(nowMs / 1_000)
-  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(scope).u8(bits).u8(STAMP_PUZZLES).u8(0)
+  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(scope).u8(bits).u8(PROOF_OF_WORK_PUZZLES).u8(0)
   writer.bytes(random(SALT_BYTES)).bytes(resource.subarray(0, TAG_BYTES))
   const prefix = writer.done().slice()
   return writer.bytes(await mac(hash, await keys.challenge(timeS * 1_000), prefix, resource)).done()
@@ -59,7 +59,7 @@ export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   if (bytes.length !== CHALLENGE_BYTES) return undefined
   const reader = new Reader(bytes)
   const [timeS, scope, bits, count, zero] = [reader.u32(), reader.u8(), reader.u8(), reader.u8(), reader.u8()]
-  if (zero !== 0 || count !== STAMP_PUZZLES || bits > STAMP_BITS_MAX) return undefined
+  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX) return undefined
   return { bytes, timeMs: timeS * 1_000, scope, bits }
 }
 

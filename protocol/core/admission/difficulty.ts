@@ -1,11 +1,16 @@
 // How much work a pass costs: one bit more for each doubling of the load. Only given passes count as load, because requests for challenges
 // are free.
 
-import { LOAD_WINDOW_MS, PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS, STAMP_BITS_MAX } from './limits.ts'
+import {
+  LOAD_WINDOW_MS,
+  PASSES_PER_SECOND_CALM,
+  PROOF_OF_WORK_BITS,
+  PROOF_OF_WORK_BITS_MAX,
+} from './limits.ts'
 
 export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
   const doublings = Math.ceil(Math.log2(Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)))
-  return Math.min(STAMP_BITS_MAX, base + doublings)
+  return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
 }
 
 /** Events per second. The weight of an event halves with each window. */

@@ -1,9 +1,9 @@
-// Sizes and numbers in challenges, stamps and requests for passes.
+// Sizes and numbers in challenges, proofs of work and requests for passes.
 
-import { STAMP_PUZZLES } from './limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
 export const CHALLENGE_BYTES = 32
-export const STAMP_BYTES = 4 * STAMP_PUZZLES
+export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
 /** Purposes of challenges. Numbers are never reused. */
 export const SCOPE = {

@@ -16,12 +16,12 @@ export const CLIENT_CHALLENGE_MS = 60_000
  */
 export const FREE_PASSES_PER_HOUR = 20
 
-/** Puzzles in one stamp. The time for one large puzzle varies fivefold, for sixteen small ones by a quarter. */
-export const STAMP_PUZZLES = 16
+/** Puzzles in one proof of work. The time for one large puzzle varies fivefold, for sixteen small ones by a quarter. */
+export const PROOF_OF_WORK_PUZZLES = 16
 /** Zeros at the beginning of each puzzle's hash. 2^20 hashes in total, or about a second in one thread of a browser. */
 export const PROOF_OF_WORK_BITS = 16
 /** Sixty-four times as much, or a minute. More would keep people out, but no native solver. */
-export const STAMP_BITS_MAX = 22
+export const PROOF_OF_WORK_BITS_MAX = 22
 
 /** Passes a second of one isolate. Above this, everybody must work. An application that opens everywhere at once stays below. */
 export const PASSES_PER_SECOND_CALM = 64

@@ -7,15 +7,16 @@ import { peerIdOf } from '../identity/keys.ts'
 import { audienceOf } from './audience.ts'
 import { checkChallenge } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
-import { CHALLENGE_BYTES, SCOPE, STAMP_BYTES } from './layout.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from './layout.ts'
 import { CHALLENGE_TRIES_MAX, PASS_LIFETIME_MS } from './limits.ts'
 import { EVERY_CAPABILITY, mintPass } from './pass.ts'
 import { NO_SOCKET } from './pass-request.ts'
-import { isStamped, stampPlace } from './proof-of-work.ts'
+import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 import type { AdmissionRefusal } from './refusals.ts'
 import type { ReplayCache } from './replay-cache.ts'
 
-export const PASS_REQUEST_BYTES = CHALLENGE_BYTES + STAMP_BYTES + SIZES.signaturePublicKey + SIZES.signature
+export const PASS_REQUEST_BYTES =
+  CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
 export interface PassIssuer {
   readonly hash: Hash
@@ -55,7 +56,7 @@ export async function decidePass(
 ): Promise<GivenPass | AdmissionRefusal> {
   if (body.length !== PASS_REQUEST_BYTES) return 'malformed'
   const reader = new Reader(body)
-  const [bytes, stamp] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(STAMP_BYTES)]
+  const [bytes, proofOfWork] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(PROOF_OF_WORK_BYTES)]
   const [publicKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.rest()]
   const audience = await audienceOf(hash, origin, network)
   const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.pass, resource: audience }, nowMs)
@@ -67,8 +68,8 @@ export async function decidePass(
   if (challenge.bits === 0) {
     if (!takeFree()) return 'expired'
   } else {
-    const place = await stampPlace(hash, audience, subject)
-    if (!(await isStamped(hash, challenge, place, stamp))) return 'wrong-stamp'
+    const place = await proofOfWorkBinding(hash, audience, subject)
+    if (!(await isValidProofOfWork(hash, challenge, place, proofOfWork))) return 'wrong-proof-of-work'
   }
   if (!spent.take(bytes, nowMs, triesMax)) return 'spent'
   const signed = concat([bytes, audience, socket ?? NO_SOCKET])

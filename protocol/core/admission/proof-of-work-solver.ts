@@ -1,4 +1,4 @@
-// Solves the proof of work of a stamp with SHA-256 in JavaScript, one block for each try. With
+// Solves the proof of work of a proof of work with SHA-256 in JavaScript, one block for each try. With
 // WebCrypto the promise of each call would cost more than the hash.
 //
 // The source text of these two functions also runs in a Web Worker (client/core/edge/proof-of-work.ts). So they use no imports, no
@@ -67,12 +67,12 @@ export function sha256Block(): Sha256Block {
   return { initial, w, compress }
 }
 
-export interface StampSearcher {
+export interface NonceSearcher {
   /** Makes this many tries. Returns true when all puzzles are solved. */
   step(tries: number): boolean
   solved(): number
-  /** Returns the stamp, with zeros for unsolved puzzles. */
-  stamp(): Uint8Array<ArrayBuffer>
+  /** Returns the proof of work, with zeros for unsolved puzzles. */
+  proofOfWork(): Uint8Array<ArrayBuffer>
 }
 
 /**
@@ -80,13 +80,13 @@ export interface StampSearcher {
  * `bits` zeros, at most 32. The first 64 of these 69 bytes are the same for all tries of a puzzle,
  * so they are compressed once.
  */
-export function stampSearcher(
+export function nonceSearcher(
   { initial, w, compress }: Sha256Block,
   challenge: Uint8Array,
   place: Uint8Array,
   bits: number,
   puzzles: number,
-): StampSearcher {
+): NonceSearcher {
   const middle = new Int32Array(8)
   const out = new Int32Array(8)
   let solved = 0
@@ -105,7 +105,7 @@ export function stampSearcher(
   }
   begin()
 
-  const stamp = new Uint8Array(4 * puzzles)
+  const proofOfWork = new Uint8Array(4 * puzzles)
   const last = (place[31] as number) << 24
   return {
     step: (tries) => {
@@ -114,13 +114,13 @@ export function stampSearcher(
         w[1] = (nonce << 24) | 0x800000
         compress(middle, out)
         if (Math.clz32(out[0] as number) >= bits) {
-          new DataView(stamp.buffer).setUint32(4 * solved++, nonce)
+          new DataView(proofOfWork.buffer).setUint32(4 * solved++, nonce)
           begin()
         } else nonce++
       }
       return solved >= puzzles
     },
     solved: () => solved,
-    stamp: () => stamp.slice(),
+    proofOfWork: () => proofOfWork.slice(),
   }
 }

@@ -6,7 +6,7 @@ export const ADMISSION_REFUSALS = [
   'expired', // too old or too new; or this address must work for its next pass
   'forged', // not made with a key of this edge, or changed since
   'spent', // this challenge was answered as often as is allowed
-  'wrong-stamp', // the work was not done, or was done for another peer
+  'wrong-proof-of-work', // the work was not done, or was done for another peer
   'wrong-key', // the key or the pass belongs to another peer
   'wrong-signature', // not made by this key over these bytes
 ] as const

@@ -1,4 +1,4 @@
-// Remembers which challenges were answered lately, so that a copied request is refused, and so that one stamp cannot cause many signature
+// Remembers which challenges were answered lately, so that a copied request is refused, and so that one proof of work cannot cause many signature
 // checks. An edge has many isolates, and each remembers only its own. So this is a limit, not a guarantee.
 
 import { toBase64url } from '../base/encoding.ts'
@@ -16,7 +16,7 @@ export class ReplayCache {
 
   /**
    * To be called once its work is found good, or was counted as free: nothing else fills the memory. Returns false if the challenge is
-   * spent, which it may have become while the stamp was being checked.
+   * spent, which it may have become while the proof of work was being checked.
    */
   take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
     if (this.isSpent(challenge, triesMax)) return false

@@ -1,53 +1,62 @@
-// The error that applications handle. Its codes are never renamed. Misuse throws TypeError or RangeError instead. Invalid messages of a
-// peer are dropped and counted (drops.ts).
+// The one error class that applications handle. Its codes are stable across versions.
+//
+// Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an invalid message from a peer is dropped
+// and counted (drops.ts).
 
+/** The default advice for each error code. */
 export const HINTS = {
-  aborted: 'Call again if you need the result.',
+  aborted: 'Call again if you still need the result.',
   closed: 'Connect or join again.',
   timeout: 'Try again, or allow more time with `timeoutMs`.',
   unsupported: 'Waypost needs Node 22.13 or newer, or a newer browser.',
   'version-mismatch': 'Update the package or the edge, whichever is older.',
   'edge-unreachable': 'Check the network connection and the address of the edge.',
   'not-allowed': 'Ask the operator of the edge for access.',
-  'wrong-password': 'Join with its `password`.',
+  'wrong-password': 'Join with the same `password` as the other peers.',
   'room-full': 'Join another room, or raise ROOM_PEERS_MAX at the edge.',
   'rate-limited': 'Wait for `retryAfterMs`, and send less often.',
-  quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise it.',
+  quota: 'Try again after 00:00 UTC, or ask the operator of the edge to raise the quota.',
   'too-large': 'Send less at once, or use `sendFile` or `open`.',
   'queue-full': 'Await each `send` before the next.',
-  'peer-unreachable': 'The peer is offline. With an `identity`, `waypost.channel` leaves it mail.',
+  'peer-unreachable': 'The peer is offline. To reach offline peers, use an `identity` and `waypost.channel`.',
+  declined: 'The peer rejected the request, or could not answer it.',
+  reset: 'The peer aborted the stream. `cause` holds the code that it gave.',
+  'mailbox-full': 'Try again after the peer has come online and read its mail.',
+  'not-found': 'No peer provides this content at the moment. Try again later.',
+  'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
+  'too-few-peers': 'Set `hop: true` on computers that stay online.',
+  unverified: 'A peer sent data that failed verification. Ask another peer.',
+  'identity-unknown': 'See `identities.list()` for the names on this device.',
+  'identity-taken': 'Choose another name, or forget the old identity first.',
+  'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
+  'identity-damaged': 'Restore a backup with `identities.import`.',
+  'wrong-passphrase': 'Ask the user for the passphrase again.',
+  'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 } as const
 
-/** Their hints are in client/core/identity/identity-manager.ts, because most pages keep no identity. */
-export type IdentityErrorCode =
-  | 'identity-unknown'
-  | 'identity-taken'
-  | 'identity-locked'
-  | 'identity-damaged'
-  | 'wrong-passphrase'
-  | 'backup-damaged'
+export type ErrorCode = keyof typeof HINTS
 
-/** Their hints are in late-errors.ts, because a page that only chats has none of these failures. */
-export type LateErrorCode =
-  | 'declined'
-  | 'reset'
-  | 'mailbox-full'
-  | 'not-found'
-  | 'unverified'
-  | 'storage-failed'
-  | 'too-few-peers'
-
-export type ErrorCode = keyof typeof HINTS | LateErrorCode | IdentityErrorCode
-
+/**
+ * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.
+ *
+ * @example
+ * try {
+ *   await waypost.join('lobby')
+ * } catch (error) {
+ *   if (error instanceof WaypostError && error.code === 'room-full') await waypost.join('lobby-2')
+ *   else throw error
+ * }
+ */
 export class WaypostError extends Error {
-  /** @internal Counts errors for the edge's figures. */
+  /** @internal Lets the monitoring feature count errors by code. */
   declare static onError: ((code: ErrorCode) => void) | undefined
   override readonly name = 'WaypostError'
   readonly code: ErrorCode
-  /** Says what to do. The message ends with it. */
+  /** Advice for the developer. It is also the last part of `message`. */
   readonly hint: string
+  /** How long to wait before trying again, if the edge said so. */
   readonly retryAfterMs: number | undefined
-  /** Set when mail times out: the `id` that later `receipt` events for the message will have. */
+  /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   readonly messageId: string | undefined
 
   constructor(
@@ -55,7 +64,7 @@ export class WaypostError extends Error {
     problem: string,
     options: { cause?: unknown; retryAfterMs?: number; hint?: string; messageId?: string } = {},
   ) {
-    const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
+    const { retryAfterMs, hint = HINTS[code] } = options
     super(`${problem}. ${hint}`, options)
     WaypostError.onError?.(code)
     this.code = code

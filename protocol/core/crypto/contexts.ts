@@ -24,6 +24,6 @@ export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
 /** With the peer, so that two peers never have the same session. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
-export const STAMP_LABEL = /* @__PURE__ */ utf8('waypost/1 stamp')
+export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 stamp')
 /** With network and room, so that a guess at a password tests one room only. */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')

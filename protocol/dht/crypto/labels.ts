@@ -10,4 +10,4 @@ export const SIGN_LIST = utf8('waypost/1 batch')
 export const NAME_LABEL = utf8('waypost mutable') // before a PeerId and a salt
 export const IPNS = utf8('waypost ipns') // before the multihash of an IPNS name
 export const NODE = utf8('waypost node') // before a PeerId, an era and a nonce: a node id
-export const NODE_STAMP = utf8('waypost node stamp') // for the proof of work of a node id, which no edge accepts
+export const NODE_PROOF_OF_WORK = utf8('waypost node stamp') // for the proof of work of a node id, which no edge accepts

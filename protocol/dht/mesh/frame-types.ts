@@ -1,6 +1,6 @@
 // Message types of the mesh. Other features may use the same numbers, because each message also carries the name of its feature.
 
-/** The first message between neighbours: 1 answer wanted + 4 era + 4 stamp. */
+/** The first message between neighbours: 1 answer wanted + 4 era + 4 proof of work. */
 export const MESH_HELLO = 0xcf
 
 /**

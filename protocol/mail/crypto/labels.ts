@@ -10,7 +10,7 @@ export const SIGN_FIRST = utf8('waypost/1 first message')
 /** For MACs with an access key. The owner gives this key to contacts, so it must be useful for nothing else. */
 export const ACCESS = utf8('waypost/1 mailbox access')
 /** For the resource of a proof of work. The audience follows the label, so a proof for one edge is not valid at another. */
-export const STAMP = utf8('waypost/1 mailbox stamp')
+export const PROOF_OF_WORK = utf8('waypost/1 mailbox stamp')
 
 /** HPKE info strings: for the address, which the recipient tries its prekeys on, and for the introduction, which names the sender. */
 export const BOX_ADDRESS = utf8('waypost/1 mail address')

@@ -1,15 +1,15 @@
-// Makes and checks the proof that a sender may write to a mailbox: an access MAC, or a proof of work ("stamp"). The MAC shows only that the
+// Makes and checks the proof that a sender may write to a mailbox: an access MAC, or a proof of work ("proof of work"). The MAC shows only that the
 // owner trusts the sender, not who it is. Both are bound to the mailbox and the envelope, so they are not valid for another envelope.
 //
 //   MAC     HMAC(access key, "waypost/1 mailbox access" ‖ mailbox 32 ‖ day 4 ‖ SHA-256(envelope))[0..16)
-//   stamp   resource SHA-256("waypost/1 mailbox stamp" ‖ audience 32 ‖ mailbox 32), spent by SHA-256(envelope)
+//   proof of work   resource SHA-256("waypost/1 mailbox stamp" ‖ audience 32 ‖ mailbox 32), spent by SHA-256(envelope)
 //
 // A repeated proof has the same envelope, which the mailbox knows by its id. So the mailbox need not remember used proofs.
 
 import { checkChallenge } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { SCOPE } from '../../core/admission/layout.ts'
-import { isStamped, stampPlace } from '../../core/admission/proof-of-work.ts'
+import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
 import type { AdmissionRefusal } from '../../core/admission/refusals.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
@@ -18,7 +18,7 @@ import type { MailRefusal } from '../frame-types.ts'
 import { ENVELOPE_ID_BYTES, type Proof } from '../frames.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { AccessRules, SenderKind } from '../mailbox/types.ts'
-import { ACCESS, STAMP } from './labels.ts'
+import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 
 const DAY_MS = 86_400_000
 /** How many days a MAC may be off, because senders' clocks are wrong by hours and envelopes may be delayed. */
@@ -69,11 +69,11 @@ export async function checkAccess(
  * origin and the network, from protocol/core/admission/audience.ts.
  */
 export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Array): Promise<Uint8Array> {
-  return hash.sha256(STAMP, audience, mailbox)
+  return hash.sha256(PROOF_OF_WORK, audience, mailbox)
 }
 
-/** A stamp for a one-time prekey covers these bytes instead of an envelope. */
-export const PREKEY_STAMP_CONTENT = new Uint8Array()
+/** A proof of work for a one-time prekey covers these bytes instead of an envelope. */
+export const PREKEY_PROOF_CONTENT = new Uint8Array()
 
 /** Shortens the keyed hash of a network address to 1 to 65,535. The result differs between mailboxes. */
 export async function senderSource(
@@ -122,21 +122,22 @@ export async function verifyProof(
     return fits ? { sender: 'contact', id: envelopeIdOf(ofEnvelope) } : 'bad-access'
   }
   if (!rules.strangers) return 'blocked'
-  return verifyStamp(context, proof, envelope, nowMs)
+  return verifyProofOfWork(context, proof, envelope, nowMs)
 }
 
-export async function verifyStamp(
+export async function verifyProofOfWork(
   { hash, ring, resource }: ProofContext,
-  { challenge: bytes, stamp }: Extract<Proof, { kind: 'stamp' }>,
+  { challenge: bytes, proofOfWork }: Extract<Proof, { kind: 'proofOfWork' }>,
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<Proven | MailRefusal> {
   const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.mail, resource }, nowMs)
   if (typeof challenge === 'string') return refusalOf(challenge)
   const ofEnvelope = await envelopeHash(hash, envelope)
-  const place = await stampPlace(hash, resource, ofEnvelope)
-  if (!(await isStamped(hash, challenge, place, stamp))) return 'bad-stamp'
+  const place = await proofOfWorkBinding(hash, resource, ofEnvelope)
+  if (!(await isValidProofOfWork(hash, challenge, place, proofOfWork))) return 'bad-proof-of-work'
   return { sender: 'stranger', id: envelopeIdOf(ofEnvelope) }
 }
 
-const refusalOf = (why: AdmissionRefusal): MailRefusal => (why === 'expired' ? 'stale-stamp' : 'bad-stamp')
+const refusalOf = (why: AdmissionRefusal): MailRefusal =>
+  why === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'

@@ -87,7 +87,7 @@ export const MAILBOX_DRAWS_PER_SECOND = 1 / 10
 export const MAILBOX_DRAWS_BURST = 32
 /** One-time prekeys for one network address between two publications. Above: only the signed prekey. */
 export const MAILBOX_SOURCE_DRAWS_MAX = 8
-/** One-time prekeys that need no work after a publication. Above: each needs a stamp. */
+/** One-time prekeys that need no work after a publication. Above: each needs a proof of work. */
 export const MAILBOX_FREE_DRAWS = 16
 /** The mailbox notifies the owner when a draw leaves this many one-time prekeys or fewer. */
 export const MAILBOX_PREKEYS_LOW = 16

@@ -127,13 +127,13 @@ export interface Page {
 export interface PrekeyDraw {
   /** As in `EnvelopeHead`. */
   readonly source: number | undefined
-  /** The challenge for which the request has a valid stamp. */
+  /** The challenge for which the request has a valid proof of work. */
   readonly challenge: string | undefined
 }
 
 export interface PrekeyDrawResult {
   readonly head?: Uint8Array | undefined
   readonly oneTime?: Uint8Array | undefined
-  /** A request with a new stamp may get a one-time prekey. */
-  readonly stampNeeded?: boolean
+  /** A request with a new proof of work may get a one-time prekey. */
+  readonly proofOfWorkNeeded?: boolean
 }

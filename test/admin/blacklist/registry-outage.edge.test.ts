@@ -3,9 +3,9 @@
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -41,9 +41,9 @@ async function asksForPass(network: string, signing = newKey()) {
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, ORIGIN, network, key.publicKey)
-  const searcher = stampSearcher(sha256Block(), bytes, bid.place, challenge.bits, STAMP_PUZZLES)
+  const searcher = nonceSearcher(sha256Block(), bytes, bid.place, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
-  const body = await encodePassRequest(challenge, bid.audience, searcher.stamp(), key)
+  const body = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
   const init = { method: 'POST', body, headers: { 'Content-Type': 'application/octet-stream' } }
   const answer = await exports.default.fetch(`${ORIGIN}/v1/passes?network=${network}`, init as never)
   return {

@@ -3,8 +3,8 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { audienceOf } from '../../../protocol/core/admission/audience.ts'
-import { STAMP_BYTES } from '../../../protocol/core/admission/layout.ts'
-import { STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
@@ -33,7 +33,7 @@ async function passRequest(network: string, socket?: Uint8Array) {
   const body = await encodePassRequest(
     makeClientChallenge(Date.now(), random),
     audience,
-    new Uint8Array(STAMP_BYTES),
+    new Uint8Array(PROOF_OF_WORK_BYTES),
     key,
     socket,
   )
@@ -57,7 +57,7 @@ it('ADDRESSES: an invalid list is named in each answer', () =>
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(/^ADDRESSES must be/)
   }))
 
-it('attack: its pattern must solve the hardest stamps, then is blocked, and a pass or the admin token is exempt', () =>
+it('attack: its pattern must solve the hardest proofs of work, then is blocked, and a pass or the admin token is exempt', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
@@ -71,7 +71,7 @@ it('attack: its pattern must solve the hardest stamps, then is blocked, and a pa
         ask('/v1/passes', { ...(await passRequest('default')), from: '192.0.2.1', headers })
 
       await attack()
-      expect([await difficulty(bot), await difficulty({})]).toEqual([STAMP_BITS_MAX, 0])
+      expect([await difficulty(bot), await difficulty({})]).toEqual([PROOF_OF_WORK_BITS_MAX, 0])
       expect([(await newPass(bot)).code, (await newPass({})).status]).toEqual(['expired', 200])
       await expect.poll(alerts).toMatch(/An attack on \/v1\/turn .* agent bot \?\?channel\? \?`/)
 

@@ -4,10 +4,10 @@ import { audienceOf } from '../../../protocol/core/admission/audience.ts'
 import { type Challenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { decidePass, type PassIssuer } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { ReplayCache } from '../../../protocol/core/admission/replay-cache.ts'
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { bidForPass } from '../../support/passes.ts'
@@ -25,10 +25,10 @@ export const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
 export const keysOf = (fill: number): Promise<EdgeKeys> => edgeKeys(hash, new Uint8Array(32).fill(fill))
 
-export function stampOf(challenge: Challenge, place: Uint8Array): Uint8Array {
-  const searcher = stampSearcher(sha256Block(), challenge.bytes, place, challenge.bits, STAMP_PUZZLES)
+export function proofOfWorkOf(challenge: Challenge, place: Uint8Array): Uint8Array {
+  const searcher = nonceSearcher(sha256Block(), challenge.bytes, place, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
-  return searcher.stamp()
+  return searcher.proofOfWork()
 }
 
 export async function deskWith(keys: EdgeKeys, previous?: EdgeKeys): Promise<PassIssuer> {
@@ -51,7 +51,7 @@ export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, n
   const given = await makeChallenge(hash, keys, { scope: SCOPE.pass, resource }, bits, nowMs, random)
   const challenge = readChallenge(given)!
   const bid = await bidForPass(hash, origin ?? ORIGIN, network ?? NETWORK, key.publicKey)
-  return encodePassRequest(challenge, bid.audience, stampOf(challenge, bid.place), key)
+  return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.place), key)
 }
 
 export const decide = (

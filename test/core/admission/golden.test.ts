@@ -13,7 +13,7 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/storage/root.ts'
 import { bidForPass } from '../../support/passes.ts'
-import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, signatures, stampOf } from './edge.ts'
+import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, signatures } from './edge.ts'
 
 const sha256 = (...parts: (string | Uint8Array)[]) => {
   const digest = createHash('sha256')
@@ -83,18 +83,20 @@ it('proof of work: has the first valid nonce of each puzzle', async () => {
       if ((sha256(bytes, Uint8Array.of(i), place, u32(nonce))[0] ?? 0) >> 2 === 0) return u32(nonce)
     }
   })
-  expect(hex(stampOf(challenge, place))).toBe(hex(Buffer.concat(nonces)))
-  expect(hex(stampOf(challenge, place))).toBe(GOLDEN.stamp)
+  expect(hex(proofOfWorkOf(challenge, place))).toBe(hex(Buffer.concat(nonces)))
+  expect(hex(proofOfWorkOf(challenge, place))).toBe(GOLDEN.proofOfWork)
 })
 
 it('pass request: is signed over the challenge and the audience', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
-  const stamp = stampOf(challenge, bid.place)
-  const request = await encodePassRequest(challenge, bid.audience, stamp, key)
+  const proofOfWork = proofOfWorkOf(challenge, bid.place)
+  const request = await encodePassRequest(challenge, bid.audience, proofOfWork, key)
   expect(request.length).toBe(5_357)
-  expect(hex(request.subarray(0, 32 + 64 + 1952))).toBe(hex(Buffer.concat([bytes, stamp, key.publicKey])))
+  expect(hex(request.subarray(0, 32 + 64 + 1952))).toBe(
+    hex(Buffer.concat([bytes, proofOfWork, key.publicKey])),
+  )
   const signed = Buffer.concat([bytes, audience])
   expect(await signatures.verify(key.publicKey, CONTEXTS.pass, signed, request.subarray(-3309))).toBe(true)
 })
@@ -128,7 +130,7 @@ const GOLDEN = {
   id: '539cbd716cf6ad4cf0fd249978ca36697032a6b431e181a81a335de7d1791d42',
   identity: '0784bbb6070f4a7b23e144e48d0531de2712e0564458cad4cc833d9cfb4eb2cd',
   challenge: '6b0187c0010610000708090a505bdfd0f17a38cbef06e4f05de95e65aca0e07a',
-  stamp:
+  proofOfWork:
     '0000000c0000000b000000230000001e0000002d000000bd000000370000002a00000046000000080000002e000000600000000c0000001900000077000000b8',
   pass: 'AVOcvXFs9q1M8P0kmXjKNmlwMqa0MeGBqBozXefReR1CAnCKYfgRRi0AB2sBldBXuSLakgTtA2XDScjyq9es',
 }

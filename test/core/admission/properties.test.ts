@@ -5,11 +5,11 @@ import { expect, it } from 'vitest'
 import { audienceOf } from '../../../protocol/core/admission/audience.ts'
 import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_BYTES, SCOPE } from '../../../protocol/core/admission/layout.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, PASS_LETTERS } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
-import { isStamped, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { ADMISSION_REFUSALS } from '../../../protocol/core/admission/refusals.ts'
 import { random } from '../crypto/suites.ts'
 import {
@@ -21,9 +21,9 @@ import {
   NETWORK,
   NOW_MS,
   ORIGIN,
+  proofOfWorkOf,
   requestOf,
   signatures,
-  stampOf,
 } from './edge.ts'
 
 const keys = await keysOf(1)
@@ -97,12 +97,12 @@ it('proof of work: the platform’s SHA-256 accepts the nonces that the searcher
       bytes(32),
       fc.integer({ min: 0, max: 10 }),
       async (challenge, place, bits) => {
-        const stamped = { bytes: challenge, bits, scope: 1, timeMs: 0 }
-        const stamp = stampOf(stamped, place)
-        expect(await isStamped(hash, stamped, place, stamp)).toBe(true)
-        expect(await isStamped(hash, stamped, place, stamp.subarray(1))).toBe(false)
+        const proven = { bytes: challenge, bits, scope: 1, timeMs: 0 }
+        const proofOfWork = proofOfWorkOf(proven, place)
+        expect(await isValidProofOfWork(hash, proven, place, proofOfWork)).toBe(true)
+        expect(await isValidProofOfWork(hash, proven, place, proofOfWork.subarray(1))).toBe(false)
         const elsewhere = place.map((byte) => byte ^ 1)
-        if (bits === 10) expect(await isStamped(hash, stamped, elsewhere, stamp)).toBe(false)
+        if (bits === 10) expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
       },
     ),
     { numRuns: 30 },
@@ -110,7 +110,7 @@ it('proof of work: the platform’s SHA-256 accepts the nonces that the searcher
 })
 
 it('proof of work: is the same for small and large search steps', () => {
-  const searcher = () => stampSearcher(sha256Block(), counting(32), counting(32, 9), 5, STAMP_PUZZLES)
+  const searcher = () => nonceSearcher(sha256Block(), counting(32), counting(32, 9), 5, PROOF_OF_WORK_PUZZLES)
   const [slow, fast] = [searcher(), searcher()]
   let solved = 0
   while (!slow.step(1)) {
@@ -118,7 +118,7 @@ it('proof of work: is the same for small and large search steps', () => {
     solved = slow.solved()
   }
   expect(fast.step(1_000_000)).toBe(true)
-  expect(slow.stamp()).toEqual(fast.stamp())
+  expect(slow.proofOfWork()).toEqual(fast.proofOfWork())
   expect(fast.step(1)).toBe(true)
 })
 

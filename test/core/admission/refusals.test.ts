@@ -189,15 +189,15 @@ describe('pass request', () => {
     await refusal(changed(body, 8), 'forged') // salt
     await refusal(changed(body, 12), 'foreign') // resource tag
     await refusal(changed(body, 31), 'forged') // MAC
-    await refusal(changed(body, 32 + 1), 'wrong-stamp') // a nonce
-    await refusal(changed(body, 32 + 64), 'wrong-stamp') // the public key: the proof of work was made for another
+    await refusal(changed(body, 32 + 1), 'wrong-proof-of-work') // a nonce
+    await refusal(changed(body, 32 + 64), 'wrong-proof-of-work') // the public key: the proof of work was made for another
     await refusal(changed(body, body.length - 1_000), 'wrong-signature')
     await refusal(body, 'expired', NOW_MS + 600_001)
   })
 
   it('pass request: is refused if it was made for another origin or network', async () => {
-    await refusal(await requestOf({ keys, key, origin: 'https://evil.example' }), 'wrong-stamp')
-    await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-stamp')
+    await refusal(await requestOf({ keys, key, origin: 'https://evil.example' }), 'wrong-proof-of-work')
+    await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-proof-of-work')
     // At 0 bits any proof of work is valid. The signature still fails.
     await refusal(await requestOf({ keys, key, bits: 0, origin: 'https://evil.example' }), 'wrong-signature')
     const body = await requestOf({ keys, key })

@@ -5,13 +5,13 @@
 import { randomBytes } from 'node:crypto'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -162,10 +162,16 @@ async function enter(port: number, person: number): Promise<Member> {
   const bid = await bidForPass(suite.hash, 'http://localhost', 'default', key.publicKey)
   let challenge = makeClientChallenge(Date.now(), randomBytes)
   for (;;) {
-    const searcher = stampSearcher(sha256Block(), challenge.bytes, bid.place, challenge.bits, STAMP_PUZZLES)
+    const searcher = nonceSearcher(
+      sha256Block(),
+      challenge.bytes,
+      bid.place,
+      challenge.bits,
+      PROOF_OF_WORK_PUZZLES,
+    )
     while (!searcher.step(10_000));
     const socket = socketOfRoom(room, await sessionOf(suite.hash, join.peer, join.session))
-    const request = await encodePassRequest(challenge, bid.audience, searcher.stamp(), key, socket)
+    const request = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key, socket)
     try {
       return await Member.join(port, room, person, joinSubprotocols(join, toBase64url(request)))
     } catch (error) {

@@ -3,10 +3,10 @@
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_STAMP_BITS } from '../../../protocol/dht/limits.ts'
+import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../../protocol/dht/limits.ts'
 import { checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { hex } from '../../core/crypto/golden.ts'
@@ -18,8 +18,8 @@ const ANN = Uint8Array.from({ length: 32 }, (_, i) => i)
 const BOB = ANN.toReversed()
 /** Less work than for a real id, which takes a second. */
 const BITS = 10
-/** The first stamp of ANN in ERA with a difficulty of DHT_NODE_STAMP_BITS. */
-const STAMP_OF_ANN = Uint8Array.of(0, 21, 90, 134)
+/** The first proof of work of ANN in ERA with a difficulty of DHT_NODE_PROOF_OF_WORK_BITS. */
+const PROOF_OF_ANN = Uint8Array.of(0, 21, 90, 134)
 
 let suite: Suite
 beforeAll(async () => {
@@ -28,9 +28,9 @@ beforeAll(async () => {
 
 async function found(peer: Uint8Array, era = ERA, bits = BITS): Promise<NodeClaim> {
   const { challenge, place, bits: wanted, puzzles } = await nodePuzzle(suite.hash, peer, era, bits)
-  const searcher = stampSearcher(sha256Block(), challenge, place, wanted, puzzles)
+  const searcher = nonceSearcher(sha256Block(), challenge, place, wanted, puzzles)
   while (!searcher.step(1_024));
-  return { era, stamp: searcher.stamp() }
+  return { era, proofOfWork: searcher.proofOfWork() }
 }
 const placed = (peer: Uint8Array, claim: NodeClaim, nowMs = NOW, bits = BITS) =>
   checkNode(suite.hash, peer, claim, nowMs, bits)
@@ -54,28 +54,28 @@ describe('era of a node id', () => {
 })
 
 describe('node id', () => {
-  it('node id: is the hash of peer, era and stamp, and the stamp is a proof of work', async () => {
+  it('node id: is the hash of peer, era and proof of work, and the proof of work is a proof of work', async () => {
     const claim = await found(ANN)
     const era = Uint8Array.of(0, 0, 0x0b, 0xa0)
-    const id = await suite.hash.sha256(utf8('waypost node'), ANN, era, claim.stamp)
+    const id = await suite.hash.sha256(utf8('waypost node'), ANN, era, claim.proofOfWork)
     expect(hex((await placed(ANN, claim)) ?? ANN)).toBe(hex(id))
     expect(hex(await nodeId(suite.hash, ANN, claim))).toBe(hex(id))
     const challenge = await suite.hash.sha256(utf8('waypost node stamp'), ANN, era)
-    const work = await suite.hash.sha256(challenge, Uint8Array.of(0), ANN, claim.stamp)
+    const work = await suite.hash.sha256(challenge, Uint8Array.of(0), ANN, claim.proofOfWork)
     expect(leadingZeros(work)).toBeGreaterThanOrEqual(BITS)
   })
 
-  it('node id: a stamp of the real difficulty is accepted, and an easier one is refused', async () => {
-    const claim = { era: ERA, stamp: STAMP_OF_ANN }
+  it('node id: a proof of work of the real difficulty is accepted, and an easier one is refused', async () => {
+    const claim = { era: ERA, proofOfWork: PROOF_OF_ANN }
     const id = await checkNode(suite.hash, ANN, claim, NOW)
     expect(id && hex(id)).toMatchInlineSnapshot(
       `"85e183cb82f8df28f0967be32db5bcee89f77806b629a77f83fda7a41b067a3b"`,
     )
-    expect(DHT_NODE_STAMP_BITS).toBe(20)
+    expect(DHT_NODE_PROOF_OF_WORK_BITS).toBe(20)
     expect(await checkNode(suite.hash, ANN, await found(ANN), NOW)).toBeUndefined()
   })
 
-  it('node id: is valid only for its own peer, era and stamp', async () => {
+  it('node id: is valid only for its own peer, era and proof of work', async () => {
     // With ten bits, one wrong claim in a thousand would pass by chance. With sixteen, these do not.
     const claim = await found(ANN, ERA, 16)
     const isPlaced = async (peer: Uint8Array, other: NodeClaim, nowMs = NOW) =>
@@ -85,16 +85,20 @@ describe('node id', () => {
     expect(await isPlaced(ANN, { ...claim, era: ERA - 1 })).toBe(false)
     expect(await isPlaced(ANN, claim, NOW + DHT_NODE_ERA_MS)).toBe(true)
     expect(await isPlaced(ANN, claim, NOW + 2 * DHT_NODE_ERA_MS)).toBe(false)
-    for (const stamp of [claim.stamp.subarray(1), new Uint8Array(), Uint8Array.from([...claim.stamp, 0])])
-      expect(await isPlaced(ANN, { ...claim, stamp })).toBe(false)
+    for (const proofOfWork of [
+      claim.proofOfWork.subarray(1),
+      new Uint8Array(),
+      Uint8Array.from([...claim.proofOfWork, 0]),
+    ])
+      expect(await isPlaced(ANN, { ...claim, proofOfWork })).toBe(false)
     const next = await found(ANN, ERA - 1)
     expect(hex((await placed(ANN, next)) ?? ANN)).not.toBe(hex((await placed(ANN, claim)) ?? ANN))
   })
 
-  it('node id: a random stamp is refused', async () => {
+  it('node id: a random proof of work is refused', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (stamp) => {
-        expect(await placed(ANN, { era: ERA, stamp }, NOW, 32)).toBeUndefined()
+      fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (proofOfWork) => {
+        expect(await placed(ANN, { era: ERA, proofOfWork }, NOW, 32)).toBeUndefined()
       }),
       { numRuns: 200 },
     )

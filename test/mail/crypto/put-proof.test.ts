@@ -5,9 +5,9 @@ import { describe, expect, it } from 'vitest'
 import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/layout.ts'
-import { CHALLENGE_LIFETIME_MS, STAMP_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { stampPlace } from '../../../protocol/core/admission/proof-of-work.ts'
-import { sha256Block, stampSearcher } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
@@ -46,19 +46,19 @@ async function access(key = keys[0] as Uint8Array, on = day, to = mailbox): Prom
   return { kind: 'access', day: on, mac: await accessMac(hash, key, to, on, ofEnvelope) }
 }
 
-interface Stamping {
+interface Proving {
   readonly on?: Uint8Array
   readonly to?: Uint8Array
   readonly scope?: ChallengeFor['scope']
 }
 
-async function stamped({ on = ofEnvelope, to = mailbox, scope = SCOPE.mail }: Stamping = {}): Promise<Proof> {
+async function proven({ on = ofEnvelope, to = mailbox, scope = SCOPE.mail }: Proving = {}): Promise<Proof> {
   const resource = await mailResource(hash, audience, to)
   const challenge = await makeChallenge(hash, ring.current, { scope, resource }, BITS, NOW_MS, random)
-  const place = await stampPlace(hash, resource, on)
-  const search = stampSearcher(sha256Block(), challenge, place, BITS, STAMP_PUZZLES)
+  const place = await proofOfWorkBinding(hash, resource, on)
+  const search = nonceSearcher(sha256Block(), challenge, place, BITS, PROOF_OF_WORK_PUZZLES)
   while (!search.step(10_000));
-  return { kind: 'stamp', challenge, stamp: search.stamp() }
+  return { kind: 'proofOfWork', challenge, proofOfWork: search.proofOfWork() }
 }
 
 const verify = (proof: Proof, rules = BOTH, nowMs = NOW_MS, at = desk, sealed = envelope) =>
@@ -113,7 +113,7 @@ describe('contact', () => {
 
 describe('unknown sender', () => {
   it('unknown sender: needs a proof of work for its envelope', async () => {
-    expect(await verify(await stamped())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
+    expect(await verify(await proven())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
   })
 
   it('unknown sender: is refused before any computation if the owner blocks unknown senders', async () => {
@@ -123,24 +123,24 @@ describe('unknown sender', () => {
       },
     })
     const rules = { keys, strangers: false }
-    expect(await verify(await stamped(), rules, NOW_MS, { ...desk, hash: none })).toBe('blocked')
+    expect(await verify(await proven(), rules, NOW_MS, { ...desk, hash: none })).toBe('blocked')
   })
 
   it('unknown sender: a proof of work for another envelope, mailbox, purpose or edge is refused', async () => {
-    expect(await verify(await stamped({ on: random(32) }))).toBe('bad-stamp')
-    expect(await verify(await stamped({ to: other }))).toBe('bad-stamp')
-    expect(await verify(await stamped({ scope: SCOPE.pass }))).toBe('bad-stamp')
+    expect(await verify(await proven({ on: random(32) }))).toBe('bad-proof-of-work')
+    expect(await verify(await proven({ to: other }))).toBe('bad-proof-of-work')
+    expect(await verify(await proven({ scope: SCOPE.pass }))).toBe('bad-proof-of-work')
     const foreign = { ...desk, ring: { current: await edgeKeys(hash, random(32)) } }
-    expect(await verify(await stamped(), BOTH, NOW_MS, foreign)).toBe('bad-stamp')
-    const proof = await stamped()
-    if (proof.kind !== 'stamp') throw new Error('a stamp')
-    expect(await verify({ ...proof, stamp: new Uint8Array(64) })).toBe('bad-stamp')
+    expect(await verify(await proven(), BOTH, NOW_MS, foreign)).toBe('bad-proof-of-work')
+    const proof = await proven()
+    if (proof.kind !== 'proofOfWork') throw new Error('a proof of work')
+    expect(await verify({ ...proof, proofOfWork: new Uint8Array(64) })).toBe('bad-proof-of-work')
   })
 
   it('unknown sender: a proof of work that is only too old has its own error', async () => {
-    const proof = await stamped()
+    const proof = await proven()
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS)).toBeTypeOf('object')
-    expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe('stale-stamp')
+    expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe('stale-proof-of-work')
   })
 })
 

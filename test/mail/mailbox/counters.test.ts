@@ -42,7 +42,7 @@ describe('mailbox counters', () => {
     expect(events).toBeGreaterThan(0)
     machine.tally.all()
     expect(machine.tally.events).toBe(events)
-    machine.tally.noteRefused('bad-stamp')
+    machine.tally.noteRefused('bad-proof-of-work')
     expect(machine.tally.events).toBeGreaterThan(events)
   })
 

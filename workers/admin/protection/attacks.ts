@@ -14,7 +14,7 @@ import {
   FLOOD_FACTOR,
   PATTERNS_MAX,
 } from '../../../protocol/admin/protection/limits.ts'
-import { STAMP_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
@@ -64,9 +64,9 @@ export function countRequest(exchange: Exchange): void {
   raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
 }
 
-export function stampBits(c: EdgeContext): number {
+export function proofOfWorkBits(c: EdgeContext): number {
   const isAttacker = detector.hasAttacks && detector.isAttacker(clientOf(c.req.raw), Date.now())
-  return isAttacker ? STAMP_BITS_MAX : 0
+  return isAttacker ? PROOF_OF_WORK_BITS_MAX : 0
 }
 
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
@@ -119,7 +119,7 @@ function clientOf({ cf, headers }: Request): string {
 
 /** The attacker chooses the agent. Chat programs show it as code, and it can contain no mention or markup. */
 function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
-  const price = isBlocked ? 'It is blocked for 10 minutes' : 'It must solve the hardest stamps'
+  const price = isBlocked ? 'It is blocked for 10 minutes' : 'It must solve the hardest proofs of work'
   const state = isNarrow
     ? 'It has few addresses so far, and their limits stop it'
     : `${price}. Peers with a pass are exempt`

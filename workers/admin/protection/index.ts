@@ -4,7 +4,7 @@ import { isAddressAllowed } from '../../../protocol/admin/protection/address-lis
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { countRequest, refuseAttack, stampBits } from './attacks.ts'
+import { countRequest, proofOfWorkBits, refuseAttack } from './attacks.ts'
 import { admitNewcomer } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
@@ -14,7 +14,7 @@ export const protection: EdgeFeature = {
   // Monitoring may come from anywhere.
   filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),
   answered: countRequest,
-  stampBits,
+  proofOfWorkBits,
   admitNewcomer,
 }
 

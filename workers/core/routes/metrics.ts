@@ -41,7 +41,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
   const started = startedAtMs / 1_000
   page.gauge('waypost_isolate_start_time_seconds', 'When this isolate answered first.', [['', started]])
   const { bits } = await admissionContext(c.env)
-  page.gauge('waypost_stamp_difficulty', 'How hard a stamp is now.', [['', bits(nowMs)]])
+  page.gauge('waypost_proof_of_work_bits', 'How hard a proof of work is now.', [['', bits(nowMs)]])
   writeRequests(page)
   writeObjects(page, nowMs)
   if (networks.length > 0) for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
@@ -60,7 +60,7 @@ function writeRequests(page: MetricsPage): void {
   page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)
   page.counter('waypost_refusals_total', 'What was refused, by code, over HTTP or a socket.', refusals)
   page.counter('waypost_upgrades_total', 'WebSockets asked for.', upgrades)
-  page.counter('waypost_passes_issued_total', 'Passes given for a stamp.', passes)
+  page.counter('waypost_passes_issued_total', 'Passes given for a proof of work.', passes)
   page.counter('waypost_trace_exports_total', 'Traces handed to the collector, or not.', exports)
   page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
 }

@@ -13,10 +13,16 @@ import { base64url, bytes, described, json, ms, networkName, object, type TypeOf
 const Pass = object({ pass: base64url, expiresAt: described('Milliseconds since 1970', ms) }, 'Pass')
 
 const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
-  malformed: [400, `the body must have ${PASS_REQUEST_BYTES} bytes: challenge, stamp, public key, signature`],
+  malformed: [
+    400,
+    `the body must have ${PASS_REQUEST_BYTES} bytes: challenge, proof of work, public key, signature`,
+  ],
   'wrong-key': [403, 'the key is not that of the peer'],
   'wrong-signature': [403, 'the signature is wrong; sign this challenge, origin and network'],
-  'wrong-stamp': [403, 'the stamp is wrong; make it for this challenge, network, origin and key'],
+  'wrong-proof-of-work': [
+    403,
+    'the proof of work is wrong; make it for this challenge, network, origin and key',
+  ],
   foreign: [403, 'the challenge is for another origin, network or use; get one from GET /v1/bootstrap'],
   forged: [403, 'the challenge was not made by this edge; get one from GET /v1/bootstrap'],
   expired: [
@@ -33,12 +39,12 @@ export const passRoutes: Routes = {
     priority: 'high',
     query: { network: networkName },
     body: bytes(
-      'Challenge, stamp, public key and signature, as protocol/core/admission/README.md lays them out',
+      'Challenge, proof of work, public key and signature, as protocol/core/admission/README.md lays them out',
     ),
     answers: { 200: json('Valid for an hour', Pass) },
     errors: {
       400: ['malformed'],
-      403: ['foreign', 'forged', 'wrong-stamp', 'wrong-key', 'wrong-signature', 'blacklisted'],
+      403: ['foreign', 'forged', 'wrong-proof-of-work', 'wrong-key', 'wrong-signature', 'blacklisted'],
       409: ['spent'],
       410: ['expired'],
       415: ['unsupported-media-type'],

@@ -5,7 +5,7 @@ import { optionalSecret, requiredSecret } from '../../../protocol/core/admission
 import {
   FREE_PASSES_PER_HOUR,
   PROOF_OF_WORK_BITS,
-  STAMP_BITS_MAX,
+  PROOF_OF_WORK_BITS_MAX,
 } from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
@@ -125,7 +125,7 @@ const PROTECTION = {
   PROOF_OF_WORK_BITS: integer('difficulty of the proof of work, in bits', {
     default: PROOF_OF_WORK_BITS,
     min: 0,
-    max: STAMP_BITS_MAX,
+    max: PROOF_OF_WORK_BITS_MAX,
   }),
   ORIGINS: text(
     'origins whose pages can use the edge, with commas between. Empty: all',

@@ -2,20 +2,20 @@
 // work for each id that it tries. It changes every week.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
-//   stamp     = nonce 4, so that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) begins with the limit's bits as zeros
-//   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ stamp)
+//   proof of work     = nonce 4, so that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) begins with the limit's bits as zeros
+//   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ proof of work)
 //
 // Admission to the edge uses the same proof of work, but with sixteen puzzles. Here, two nonces for each of sixteen puzzles would combine
 // to 65,536 node ids for twice the work. With one puzzle, each id costs the full work. Only the time that it takes varies more.
 //
-// To solve it, pass the result of `nodePuzzle` to `stampSearcher` (protocol/core/admission/proof-of-work-solver.ts), or to the
+// To solve it, pass the result of `nodePuzzle` to `nonceSearcher` (protocol/core/admission/proof-of-work-solver.ts), or to the
 // client's Web Worker.
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
-import { NODE, NODE_STAMP } from '../../crypto/labels.ts'
-import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_STAMP_BITS } from '../../limits.ts'
-import { NODE_STAMP_BYTES, type NodeClaim } from '../../records/announcement.ts'
+import { NODE, NODE_PROOF_OF_WORK } from '../../crypto/labels.ts'
+import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../limits.ts'
+import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announcement.ts'
 
 const FIRST_PUZZLE = Uint8Array.of(0)
 
@@ -29,7 +29,7 @@ export function isEra(era: number, nowMs: number): boolean {
   return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
 }
 
-/** Arguments of `stampSearcher`. `place` is the PeerId. */
+/** Arguments of `nonceSearcher`. `place` is the PeerId. */
 export interface NodePuzzle {
   readonly challenge: Uint8Array
   readonly place: Uint8Array
@@ -41,15 +41,15 @@ export async function nodePuzzle(
   hash: Hash,
   peer: Uint8Array,
   era: number,
-  bits: number = DHT_NODE_STAMP_BITS,
+  bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<NodePuzzle> {
-  const challenge = await hash.sha256(NODE_STAMP, peer, u32(era))
+  const challenge = await hash.sha256(NODE_PROOF_OF_WORK, peer, u32(era))
   return { challenge, place: peer, bits, puzzles: 1 }
 }
 
 /** Does not verify the claim. Use `checkNode` for claims of other peers. */
-export function nodeId(hash: Hash, peer: Uint8Array, { era, stamp }: NodeClaim): Promise<Uint8Array> {
-  return hash.sha256(NODE, peer, u32(era), stamp)
+export function nodeId(hash: Hash, peer: Uint8Array, { era, proofOfWork }: NodeClaim): Promise<Uint8Array> {
+  return hash.sha256(NODE, peer, u32(era), proofOfWork)
 }
 
 /** Returns the node id. Returns undefined if the claim is for another week or peer, or lacks the proof of work. */
@@ -58,11 +58,11 @@ export async function checkNode(
   peer: Uint8Array,
   claim: NodeClaim,
   nowMs: number,
-  bits: number = DHT_NODE_STAMP_BITS,
+  bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<Uint8Array | undefined> {
-  if (claim.stamp.length !== NODE_STAMP_BYTES || !isEra(claim.era, nowMs)) return undefined
+  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs)) return undefined
   const { challenge, place } = await nodePuzzle(hash, peer, claim.era, bits)
-  const digest = await hash.sha256(challenge, FIRST_PUZZLE, place, claim.stamp)
+  const digest = await hash.sha256(challenge, FIRST_PUZZLE, place, claim.proofOfWork)
   return leadingZeros(digest) >= bits ? nodeId(hash, peer, claim) : undefined
 }
 
