@@ -24,7 +24,8 @@ export interface LogRow extends LogPosition {
 export interface PendingUpdate {
   readonly update: Uint8Array
   readonly coverage: Coverage
-  readonly dueAtMs: number
+  /** When this client adopts the edit of another writer. It is 0 for its own edits, and for those that it has adopted. */
+  dueAtMs: number
 }
 
 export interface DeviceLogOptions {
@@ -43,6 +44,8 @@ const MERGE_AT_ROWS = 256
 /** The folders of the feature's storage. The document's id follows in each key. */
 export const FOLDERS = {
   roster: 'roster/',
+  /** The hash of the newest roster entry that the edge has confirmed. */
+  confirmed: 'confirmed/',
   log: 'log/',
   pending: 'pending/',
   /** The seed of a document with a password, so that its link opens it. */
@@ -115,6 +118,14 @@ export class DeviceLog {
     this.#change(`${FOLDERS.roster}${this.#options.name}/${index}`, bytes)
   }
 
+  loadConfirmedHash(): Promise<Uint8Array | undefined> {
+    return this.#options.storage.get(FOLDERS.confirmed + this.#options.name)
+  }
+
+  saveConfirmedHash(hash: Uint8Array): void {
+    this.#change(FOLDERS.confirmed + this.#options.name, hash.slice())
+  }
+
   /** Makes an update pending, unless the log has it. */
   addPending(update: Uint8Array, dueAtMs: number): void {
     const coverage = Coverage.of(update)
@@ -123,10 +134,11 @@ export class DeviceLog {
     if (this.#added % MERGE_AT_ROWS === 0) this.#mergePending()
   }
 
-  /** Returns the smallest update that contains the oldest pending ones: their merge, or the given difference. */
-  nextEdit(difference?: Uint8Array): Uint8Array | undefined {
+  /** Returns the smallest update that contains the oldest pending ones that are due by then: their merge, or the given difference. */
+  nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     let bytes = 0
-    const batch = [...this.pending.values()].filter(({ update }) => {
+    const batch = [...this.pending.values()].filter(({ update, dueAtMs }) => {
+      if (dueAtMs > dueByMs) return false
       bytes += update.length
       return bytes < BLOB_BYTES_MAX / 2 || bytes === update.length
     })
@@ -228,7 +240,9 @@ export class DeviceLog {
   }
 
   #mergePending(): void {
-    const small = new Map([...this.pending].filter(([, { update }]) => update.length < LIVE_BYTES_MAX))
+    const small = new Map(
+      [...this.pending].filter(([, { update, dueAtMs }]) => dueAtMs === 0 && update.length < LIVE_BYTES_MAX),
+    )
     const update = small.size >= MERGE_AT_ROWS / 2 ? merged([...small.values()]) : undefined
     const coverage = update && Coverage.of(update)
     if (update === undefined || coverage === undefined) return

@@ -14,6 +14,7 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { APPEND_DELAY_MS, APPEND_PERIOD_MS, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
+import type { Adoption } from './adoption.ts'
 import type { DocumentProblem } from './api.ts'
 import type { DeviceLog } from './device-log.ts'
 import { LogConnection, SyncFailure } from './log-connection.ts'
@@ -50,6 +51,7 @@ export interface LogSyncOptions {
   readonly schema: number
   readonly membership: Membership
   readonly device: DeviceLog
+  readonly adoption: Adoption
   connect(listener: SocketListener): KeptSocket
   /** Returns what the Y.Doc has beyond the log. */
   difference(): Uint8Array | undefined
@@ -165,6 +167,18 @@ export class LogSync {
     return connection ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection) : this.#tasks
   }
 
+  /** Takes roster entries from a peer. They go to the edge at once, because it takes no edit for a roster that it does not have. */
+  addRoster(entries: readonly Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<void> {
+    const { membership } = this.#options
+    return this.enqueue(async () => {
+      const { version } = membership.roster
+      await membership.add(entries, isAllowed)
+      const connection = this.#connection
+      if (!connection || !this.#isCurrent || membership.roster.version === version) return
+      void this.enqueue(() => this.#uploadRoster(connection, version), connection)
+    })
+  }
+
   /** Sets the alarm for the next append. */
   schedule(): void {
     const { device, time } = this.#options
@@ -211,9 +225,10 @@ export class LogSync {
     const { roster } = membership
     connection.pages.read++
     if (!page.isLast) this.#isCurrent = false
-    if (!(await membership.add(page.roster))) throw new SyncFailure('unverified')
+    if (!(await membership.add(page.roster))) throw this.#rosterFailure('unverified')
     if (page.version > roster.version) return connection.send(this.readFrame)
-    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw new SyncFailure('unverified')
+    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw this.#rosterFailure('unverified')
+    membership.confirm(page.version)
     if (this.#isGuest) return this.#join(connection, page)
     if (membership.keys === undefined) throw new SyncFailure('removed')
     if (this.#content.hasVoidRows) {
@@ -266,15 +281,21 @@ export class LogSync {
       const result = await connection.append(entry)
       if (result === 'stale') return
       if (result !== 'ok')
-        throw new SyncFailure(result === 'over-quota' || result === 'quota' ? result : 'refused')
+        throw this.#rosterFailure(result === 'over-quota' || result === 'quota' ? result : 'refused')
     }
+  }
+
+  /** The edge disagrees with this client's roster. That is only a problem if it still does without the entries that came from peers. */
+  #rosterFailure(problem: DocumentProblem): SyncFailure {
+    return new SyncFailure(this.#options.membership.dropProvisional() ? undefined : problem)
   }
 
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
     if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) return
-    const { device, time } = this.#options
+    const { device, time, adoption } = this.#options
     const isDue = device.pending.size > 0 && (isUrgent || this.#dueAtMs <= time.nowMs())
-    const edit = isDue && this.mayAppend ? device.nextEdit(this.#options.difference()) : undefined
+    if (isDue) adoption.adoptAndCount(isUrgent ? Number.POSITIVE_INFINITY : time.nowMs())
+    const edit = isDue && this.mayAppend ? device.nextEdit(0, this.#options.difference()) : undefined
     if (edit !== undefined) {
       const result = await this.#content.append(connection, edit, this.#options.schema)
       this.#writeProblem = result && PROBLEMS[result]

@@ -1,4 +1,7 @@
 // This client's place in a document: the verified roster, the keys that it can open, and the roster entries that it signs.
+//
+// Only the edge puts roster entries in order. A member can sign two entries for one version and give one of them to a peer, so an entry
+// from a peer is provisional until the edge confirms it. A removal is final at once, because only an admin can sign one.
 
 import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -45,6 +48,8 @@ export class Membership {
   readonly #device: DeviceLog
   /** The slot and the epoch for which the keys were opened. */
   #opened = ''
+  /** The newest version that the edge has confirmed to this device. */
+  #confirmed = 0
   /** The hash of the last edit that this tab signed. */
   #lastEdit = ZERO_HASH
 
@@ -79,6 +84,8 @@ export class Membership {
       const change = this.roster.check(entry)
       if (change !== undefined) this.roster.apply(entry, change)
     }
+    const confirmed = (await this.#device.loadConfirmedHash()) ?? ZERO_HASH
+    this.#confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
     if (this.roster.version > 0 || creation === undefined) return
     // The content has nothing random, so all devices create the same entry.
     const record = encodeMemberRecord(await memberRecord(this.#suite, this.self))
@@ -86,8 +93,8 @@ export class Membership {
     await this.add([encodeLogEntry(await this.sign('create', body))])
   }
 
-  /** Resolves to false if an entry is forged, or differs from the one that this client has in its place. */
-  async add(entries: readonly Uint8Array[]): Promise<boolean> {
+  /** Resolves to false if an entry is forged, is not allowed, or differs from the one that this client has in its place. */
+  async add(entries: readonly Uint8Array[], isAllowed?: (entry: LogEntry) => boolean): Promise<boolean> {
     const { roster, signatures } = this
     const before = roster.version
     try {
@@ -95,7 +102,7 @@ export class Membership {
         const entry = await signatures.parse(bytes)
         if (equalBytes(entry.hash, roster.hashAt(entry.version + 1))) continue
         const change = await signatures.verifyChange(entry)
-        if (change === undefined) return false
+        if (change === undefined || isAllowed?.(entry) === false) return false
         roster.apply(entry, change)
         this.#device.saveRosterEntry(entry.version, bytes.slice())
       }
@@ -104,6 +111,18 @@ export class Membership {
       await this.openKeys()
       if (roster.version > before) this.onChange()
     }
+  }
+
+  /** Notes that the edge has this client's roster up to this version. */
+  confirm(version: number): void {
+    if (version <= this.#confirmed) return
+    this.#confirmed = version
+    this.#device.saveConfirmedHash(this.roster.hashAt(version))
+  }
+
+  /** Returns true if there were any provisional entries. The edge's entries will overwrite their rows on the device. */
+  dropProvisional(): boolean {
+    return this.roster.rewind(this.#confirmed)
   }
 
   async openKeys(): Promise<void> {

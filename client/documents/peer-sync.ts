@@ -2,13 +2,15 @@
 // Two peers exchange Yjs state vectors, send what the other lacks, and then pass on each update.
 //
 // The receiver applies the rules of the edge, because the sender may be a modified client: an update needs a writer's role and the right
-// `send`, and awareness needs the right `presence`. Strangers get no message at all. peer-links.ts decides who is one.
+// `send`, and awareness needs the right `presence`. A roster entry needs what the edge asks of the socket that
+// brings it. Strangers get no message at all. peer-links.ts decides who is one.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { encodeLogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentPresence } from './presence.ts'
 import { attempt } from './updates.ts'
@@ -29,7 +31,9 @@ export interface PeerSyncOptions {
   readonly presence: DocumentPresence
   /** Returns false if the document has own edits that this client may not append. */
   mayShare(): boolean
-  addRoster(entries: Uint8Array[]): Promise<unknown>
+  /** Returns the date, by which invitations expire. */
+  dateMs(): number
+  addRoster(entries: Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<unknown>
   apply(update: Uint8Array, from: SyncPeer): void
 }
 
@@ -111,13 +115,21 @@ export class PeerSync {
       if (!this.#receivers.includes(peer)) presence.remove((sender) => sender === peer.name)
       return presence.announce()
     }
-    if (message.roster.length > 0) await this.#options.addRoster(message.roster)
+    if (message.roster.length > 0)
+      await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
     const use = message.kind === 'update' ? 'peer' : 'awareness'
     const content = await membership.epochs[message.epoch]?.open(use, message.sealed)
     if (content === undefined) return
     if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) return
     if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') this.#options.apply(content, peer)
     if (use === 'awareness' && this.#receivers.includes(peer)) presence.receive(peer.name, content)
+  }
+
+  #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
+    if (entry.kind === 'invite') return !((peer.denied() ?? ~0) & DENIED.send)
+    const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
+    if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
+    return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS
   }
 
   get #receivers(): SyncPeer[] {

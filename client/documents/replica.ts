@@ -1,19 +1,16 @@
 // Connects a Y.Doc to the log on this device, to the edge, and to peers. It knows no platform, so the simulator runs it too.
 //
-// A writer keeps live edits of others pending too. Its own edits may depend on them, and their author may never append them.
+// A writer keeps live edits of others pending too. Its own edits may depend on them, and their author may never append them
+// (adoption.ts).
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
-import {
-  ADOPT_DELAY_MS,
-  DOCUMENT_SWEEP_MS,
-  LIVE_BYTES_MAX,
-  LIVE_PERIOD_MS,
-} from '../../protocol/documents/limits.ts'
+import { DOCUMENT_SWEEP_MS, LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage, type Time } from '../core/index.ts'
+import { Adoption } from './adoption.ts'
 import { DeviceLog } from './device-log.ts'
 import { type KeptSocket, LogSync, type SocketListener } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
@@ -55,7 +52,7 @@ export class Replica {
   isDamaged = false
   onChange = () => {}
   readonly #ports: ReplicaPorts
-  readonly #adoptDelayMs: number
+  readonly #adoption: Adoption
   readonly #unsent: Uint8Array[] = []
   readonly #sendEdits: () => void
   /** Live frames have queues of their own, so that they wait for no request. */
@@ -92,7 +89,7 @@ export class Replica {
     this.device = device
     this.membership = membership
     this.#ports = ports
-    this.#adoptDelayMs = ADOPT_DELAY_MS * (1 + ports.random())
+    this.#adoption = new Adoption(device, ports.random())
     this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
       this.#sendLive('edit', this.#unsent.splice(0)),
     )
@@ -104,6 +101,7 @@ export class Replica {
       schema,
       membership,
       device,
+      adoption: this.#adoption,
       connect,
       failed,
       difference: () =>
@@ -118,7 +116,8 @@ export class Replica {
       membership,
       presence: this.presence,
       mayShare: () => this.log.mayAppend || device.pending.size === 0,
-      addRoster: (entries) => this.log.enqueue(() => membership.add(entries)),
+      dateMs: ports.dateMs,
+      addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
     device.onCommit = () => this.onChange()
@@ -197,6 +196,11 @@ export class Replica {
     const { doc } = this
     if (this.isDamaged) return
     if (Coverage.of(update) === undefined) return this.#ports.dropped('malformed')
+    const nowMs = this.#ports.time.nowMs()
+    // Without the edge, edits have no other way to arrive, and their authors cannot be expected to append them.
+    const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
+    if (!isLimited && !this.log.isSynced) this.#adoption.adopt(nowMs)
+    if (isLimited && !this.#adoption.canAfford(update, nowMs)) return this.#ports.dropped('over-window')
     let isNew = false
     const note = () => {
       isNew = true
@@ -209,7 +213,7 @@ export class Replica {
       !this.isDamaged &&
       (isNew || doc.store.pendingStructs || doc.store.pendingDs)
     )
-      this.#addPending(update, this.#ports.time.nowMs() + this.#adoptDelayMs)
+      this.#addPending(update, this.#adoption.dueAtMs(nowMs))
   }
 
   #sendAwareness(state: Uint8Array): void {
@@ -252,7 +256,7 @@ export class Replica {
     this.peers.setAway(false)
     this.presence.announce()
     // The newcomer needs the edits that are not in the log yet, to show the next ones.
-    const pending = this.device.pending.size > 0 ? this.device.nextEdit() : undefined
+    const pending = this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) this.#sendLive('edit', [pending])
     this.#sweepLater()
     this.onChange()

@@ -47,6 +47,8 @@ export const DOCUMENT_SOCKETS_MAX = 1_000
 export const DOCUMENT_UNREAD_MAX = 32 * MIB
 /** Documents in one `POST /v1/documents/sync`. Each wakes an object. Above: `too-large`. */
 export const SYNC_DOCUMENTS_MAX = 50
+/** Documents that an isolate checks for one address or user. Further ones count as changed, so each costs its caller a request of its own. */
+export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
 /** Tokens of one socket. Above, the socket closes with `rate-limited`, and its client connects again. */
 export const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
@@ -73,6 +75,9 @@ export const APPEND_DELAY_MS = 300
 export const APPEND_PERIOD_MS = 5_000
 /** A writer appends the live edits of others after one to two times this period, if the log still lacks them. */
 export const ADOPT_DELAY_MS = 8_000
+/** What an open document adopts in a day. Above the bytes, it ignores live edits. Above the entries, it adopts once in `ADOPT_BATCH_MS`. */
+export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
+export const ADOPT_BATCH_MS = 300_000
 /** A client that the edge refused tries again after this time. */
 export const DOCUMENT_RETRY_MS = 30_000
 /** The shortest times between live frames. They keep a client below `DOCUMENT_RATE`. */

@@ -153,6 +153,16 @@ export class DocumentRoster {
     for (const hash of rotation.kept) this.#kept.add(toBase64url(hash))
   }
 
+  /** Forgets the entries after this version, but never the creation or a removal. Returns true if it forgot any. */
+  rewind(version: number): boolean {
+    const kept = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
+    if (kept >= this.version) return false
+    this.entries.length = kept
+    this.slots.length = this.slots.findLastIndex(({ since }) => since <= kept) + 1
+    for (const slot of this.slots) if (slot.until > kept) slot.until = Number.POSITIVE_INFINITY
+    return true
+  }
+
   #read(entry: EntryFields, from: Reader): RosterChange | undefined {
     const { kind } = entry
     if (this.version === 0)

@@ -1,0 +1,54 @@
+// Limits what other writers can make this client pay for.
+//
+// A writer adopts an edit that it has applied and that the author has not appended in time, because its own edits may depend on it. It
+// then pays for the entry from its own storage budget, whereas live edits cost their author nothing. So each open document has a daily
+// allowance. Above its bytes, edits of others are applied only when they arrive through the log. Above its entries, adoptions are batched.
+
+import { DAY_MS } from '../../protocol/core/base/units.ts'
+import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY } from '../../protocol/documents/limits.ts'
+import type { DeviceLog } from './device-log.ts'
+
+export class Adoption {
+  readonly #device: DeviceLog
+  readonly #delayMs: number
+  #used = { sinceMs: 0, bytes: 0, entries: 0 }
+
+  /** `random`, from 0 to 1, makes it unlikely that two writers adopt the same edit. */
+  constructor(device: DeviceLog, random: number) {
+    this.#device = device
+    this.#delayMs = ADOPT_DELAY_MS * (1 + random)
+  }
+
+  /** Returns true if the allowance covers this update and all that may still have to be adopted. */
+  canAfford(update: Uint8Array, nowMs: number): boolean {
+    if (nowMs >= this.#used.sinceMs + DAY_MS) this.#used = { sinceMs: nowMs, bytes: 0, entries: 0 }
+    let bytes = this.#used.bytes + update.length
+    for (const pending of this.#device.pending.values())
+      if (pending.dueAtMs > 0) bytes += pending.update.length
+    return bytes <= ADOPTED_PER_DAY.bytes
+  }
+
+  /** Returns when to adopt an edit that arrives now. */
+  dueAtMs(nowMs: number): number {
+    const periodMs = this.#used.entries < ADOPTED_PER_DAY.entries ? 1 : ADOPT_BATCH_MS
+    return Math.ceil(nowMs / periodMs) * periodMs + this.#delayMs
+  }
+
+  /** Makes the edits that are due by then part of the next append. Returns their bytes. */
+  adopt(dueByMs: number): number {
+    let bytes = 0
+    for (const pending of this.#device.pending.values()) {
+      if (pending.dueAtMs === 0 || pending.dueAtMs > dueByMs) continue
+      pending.dueAtMs = 0
+      bytes += pending.update.length
+    }
+    return bytes
+  }
+
+  /** Like `adopt`, and counts the edits against the allowance. */
+  adoptAndCount(dueByMs: number): void {
+    const bytes = this.adopt(dueByMs)
+    this.#used.bytes += bytes
+    if (bytes > 0) this.#used.entries++
+  }
+}

@@ -1,0 +1,152 @@
+// Members with a modified client, who try to get through peers what the edge would refuse them, or to make others pay for their edits.
+
+import { expect, it } from 'vitest'
+import * as Y from 'yjs'
+import type { SyncPeer } from '../../client/documents/peer-sync.ts'
+import type { Replica } from '../../client/documents/replica.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { documentFrame } from '../../protocol/documents/frames.ts'
+import type { SimulatedDevice } from './simulation/device.ts'
+import { SimulatedDocument } from './simulation/document.ts'
+
+const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
+const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
+
+async function create(role: 'read' | 'write' | 'admin') {
+  const document = await SimulatedDocument.create(1)
+  await document.settle([document.owner])
+  const eve = await document.admit('eve', role)
+  await document.settle([document.owner])
+  return { document, edge: document.edge, ada: document.owner, eve }
+}
+
+/** Gives a roster entry to a device as a linked peer would. */
+function sendByLink(from: SimulatedDevice, to: SimulatedDevice, entry: LogEntry | undefined, denied = 0) {
+  const peer: SyncPeer = { name: from.name, id: from.access.self.id, denied: () => denied, send: () => {} }
+  const roster = [encodeLogEntry(entry as LogEntry)]
+  replicaOf(to).peers.add(peer)
+  replicaOf(to).receiveFromPeer(
+    peer,
+    encodeCbor([{ kind: 'update', epoch: 0, roster, sealed: NO_BYTES }], 'message'),
+  )
+}
+
+async function reopen(document: SimulatedDocument, device: SimulatedDevice): Promise<void> {
+  await document.pass(1_000)
+  device.kill(...device.tabs)
+  await device.openTab()
+}
+
+it.each(['stays open', 'is opened again'])(
+  'roster: a reader that signs two entries for one version cannot break a document that %s',
+  async (how) => {
+    const { document, edge, ada, eve } = await create('read')
+    const { membership, log } = replicaOf(eve)
+    edge.unreachable.add(ada.name)
+    edge.cut(ada.name)
+    sendByLink(eve, ada, await membership.sign('leave', NO_BYTES))
+    log.send(
+      documentFrame('append', 0, encodeLogEntry(await membership.sign('leave', NO_BYTES, { schema: 1 }))),
+    )
+    await (how === 'stays open' ? document.pass(1_000) : reopen(document, ada))
+    edge.unreachable.clear()
+    bodyOf(ada).insert(0, 'a')
+    await document.settle([ada])
+    await reopen(document, ada)
+    expect(bodyOf(await document.admit('bob', 'read')).toString()).toBe('a')
+  },
+)
+
+it("roster: an entry that only peers have does not make a connected member's edits stale", async () => {
+  const { document, ada, eve } = await create('read')
+  sendByLink(eve, ada, await replicaOf(eve).membership.sign('leave', NO_BYTES))
+  await document.pass(1_000)
+  bodyOf(ada).insert(0, 'a')
+  await document.settle([ada])
+})
+
+it('roster: a member never gives up an entry that the edge has confirmed, so a link stays used', async () => {
+  const { document, edge, ada } = await create('read')
+  const invitation = await document.invite('admin')
+  const backup = new Map(edge.rows.values)
+  const bob = await document.admit('bob', invitation)
+  await document.settle([ada])
+  await document.pass(1_000)
+  for (const device of [ada, bob]) device.kill(...device.tabs)
+  edge.restart(backup)
+  await document.admit('mallory', invitation)
+  await ada.openTab()
+  await document.pass(5_000)
+  expect(replicaOf(ada).log.problem).toBe('unverified')
+})
+
+it('roster: a peer without the right `send` cannot invite', async () => {
+  const { document, edge, ada, eve } = await create('admin')
+  const { version } = edge.server.log.roster
+  const guest = await memberKeys(document.suite, document.random.bytes(32))
+  sendByLink(eve, ada, await replicaOf(eve).membership.invite(guest, 'write', 0), DENIED.send)
+  await document.pass(5_000)
+  expect([replicaOf(ada).membership.roster.version, edge.server.log.roster.version]).toEqual([
+    version,
+    version,
+  ])
+})
+
+it('roster: a peer cannot join with an expired link', async () => {
+  const { document, ada, eve } = await create('read')
+  const invitation = await document.invite('admin')
+  await document.settle([eve])
+  await document.pass(1_000)
+  for (const device of [ada, eve]) device.kill(...device.tabs)
+  await document.pass(8 * DAY_MS)
+  for (const device of [ada, eve]) await device.openTab()
+  await document.settle([ada, eve])
+  const { membership } = replicaOf(eve)
+  membership.invitation = invitation
+  sendByLink(eve, ada, await membership.join())
+  await document.pass(5_000)
+  expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
+})
+
+/** Returns a function that sends a live edit of this size, which its author never appends. */
+function freeloader(eve: SimulatedDevice) {
+  const { membership, log } = replicaOf(eve)
+  const doc = new Y.Doc()
+  return async (bytes: number) => {
+    const before = Y.encodeStateVector(doc)
+    doc.getArray('junk').push([new Uint8Array(bytes)])
+    log.send(documentFrame('edit', 0, await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before))))
+  }
+}
+
+it("adoption: a writer's live edits cost another writer at most 4 MiB, and its appended edits still arrive", async () => {
+  const { document, edge, ada, eve } = await create('write')
+  const sendLive = freeloader(eve)
+  for (let step = 0; step < 120; step++) {
+    await sendLive(60_000)
+    if (step % 10 === 0) bodyOf(ada).insert(0, 'a')
+    await document.pass(500)
+  }
+  bodyOf(eve).insert(0, 'e')
+  await document.settle([eve, ada])
+  expect(edge.server.log.bytes).toBeGreaterThan(3 * MIB)
+  expect(edge.server.log.bytes).toBeLessThan(4.2 * MIB)
+  expect(bodyOf(ada).toString()).toBe(`e${'a'.repeat(12)}`)
+})
+
+it('adoption: an hour of small live edits costs another writer few entries, and none is lost', async () => {
+  const { document, edge, ada, eve } = await create('write')
+  const sendLive = freeloader(eve)
+  for (let step = 0; step < 720; step++) {
+    await sendLive(1)
+    await document.pass(5_000)
+  }
+  await document.pass(300_000)
+  await document.settle([ada])
+  expect(edge.server.log.head.seq).toBeLessThan(150)
+  expect(replicaOf(await document.admit('bob', 'read')).doc.getArray('junk').length).toBe(720)
+})
