@@ -163,7 +163,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount) => this.#budget.pay(payer(), { ...amount, keptDays: KEPT_DAYS_MAX }),
-      release: (bytes) => this.ctx.waitUntil(this.#budget.release(payer(), bytes)),
+      release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
     }

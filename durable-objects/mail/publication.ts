@@ -5,6 +5,12 @@ import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-pu
 import type { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { OwnerStore } from '../../protocol/mail/mailbox/types.ts'
 
+/** Returns true if the mailbox has this publication as its newest. */
+export function isRepeated(owner: OwnerStore, publication: Uint8Array): boolean {
+  const [newest, head] = [owner.prekeyHead(), splitPublication(publication)?.head]
+  return newest !== undefined && head !== undefined && equalBytes(newest, head)
+}
+
 /** Returns how many one-time prekeys are left. */
 export function storePublication(
   owner: OwnerStore,
@@ -14,7 +20,7 @@ export function storePublication(
   const split = splitPublication(publication)
   if (split === undefined) throw new TypeError('no publication')
   const newest = owner.prekeyHead()
-  if (newest !== undefined && equalBytes(newest, split.head)) return owner.oneTimeLeft
+  if (isRepeated(owner, publication)) return owner.oneTimeLeft
   const oneTime = split.oneTime.map(({ bytes }, id) => ({ id, bytes }))
   const left = prekeys.publish({
     head: split.head,

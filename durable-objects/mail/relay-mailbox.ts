@@ -24,6 +24,7 @@ import {
   NEW_MAILBOX_COST,
   ownerCost,
   publicationCost,
+  RELEASED_BYTES_MIN,
 } from '../../protocol/mail/cost.ts'
 import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
 import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
@@ -52,6 +53,7 @@ import { configOf, type MailboxEnv } from './mailbox-env.ts'
 import { MailboxExpiry } from './mailbox-expiry.ts'
 import { PrekeyDraws } from './prekey-draws.ts'
 import { ProofVerifier } from './proof-verifier.ts'
+import { isRepeated } from './publication.ts'
 import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
 /** The attachment of the owner's socket. */
@@ -75,6 +77,8 @@ const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
 /** Puts whose proofs are being verified. Their envelopes take up to 64 MiB, half the memory of an isolate. Above: `rate-limited`. */
 const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
+/** Stores how many bytes of prekeys the owner has paid for. */
+const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -152,7 +156,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const isTooLarge = bytes.length > MAILBOX_MESSAGE_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
     // The senders' rate limits already bound the acknowledgements that delete something.
-    if (frame?.kind === 'ack' && this.#receive({ kind: 'ack', ids: frame.ids })) return
+    if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) return
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
       this.sockets.noteDropped(socket, 'flooding')
@@ -226,13 +230,23 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Returns how many existed, or undefined if the storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
-    return this.#receive({ kind: 'ack', ids })
+    const storedBytes = () => this.#machine.stats(Date.now()).bytes
+    const before = storedBytes()
+    const taken = this.#receive({ kind: 'ack', ids })
+    const freed = before - storedBytes()
+    if (freed >= RELEASED_BYTES_MIN) this.ctx.waitUntil(this.#budget.release(freed))
+    return taken
   }
 
   /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#open(payer)
-    await this.#budget.pay(payer, publicationCost(publication.length))
+    if (isRepeated(this.#owner, publication)) return this.#owner.oneTimeLeft
+    const { kv } = this.ctx.storage
+    const paidBytes = kv.get<number>(PAID_PREKEYS_KEY) ?? 0
+    const cost = publicationCost(publication.length, paidBytes)
+    await this.#budget.pay(payer, cost)
+    if (payer !== undefined && cost.bytes > 0) kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
     return this.#prekeys.publish(publication)
   }
 

@@ -22,8 +22,15 @@ export const NEW_DEVICE_COST = ownerCost(4)
 /** The prekeys that are left, and the list of who has drawn. */
 export const PREKEY_DRAW_COST = ownerCost(2)
 
-/** The new publication, the one that it replaces, and the list of who has drawn. */
-export const publicationCost = (bytes: number) => ownerCost(5, bytes)
+/**
+ * The new publication, the one that it replaces, the list of who has drawn, and the note of what was paid. A mailbox keeps two
+ * publications, so its owner pays for the bytes of no more than two.
+ */
+export const publicationCost = (bytes: number, paidBytes: number) =>
+  ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
+
+/** An acknowledgement that deletes this many bytes is reported to the ledger, which takes a request and a row. */
+export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**
  * An envelope is written and deleted, the metrics store both changes, and it may set the alarm. One that expires within a day may also make the alarm ring and be set
@@ -31,8 +38,8 @@ export const publicationCost = (bytes: number) => ownerCost(5, bytes)
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
   return {
-    rows: (ttlMs < DAY_MS ? 6 : 5) + extraRows,
+    rows: (ttlMs < DAY_MS ? 6 : 5) + (bytes < RELEASED_BYTES_MIN ? 0 : 1) + extraRows,
     bytes: bytes + KIB,
-    keptDays: MAIL_TTL_MAX_MS / DAY_MS,
+    keptDays: Math.ceil(Math.min(ttlMs, MAIL_TTL_MAX_MS) / DAY_MS),
   }
 }

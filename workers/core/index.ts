@@ -4,6 +4,7 @@ import { auditRoute } from './audit.ts'
 import type { EdgeFeature } from './feature.ts'
 import { openApiDocument } from './openapi.ts'
 import { bootstrapRoute } from './routes/bootstrap.ts'
+import { budgetRoute } from './routes/budget.ts'
 import { healthRoute } from './routes/health.ts'
 import { metricsRoutes } from './routes/metrics.ts'
 import { passRoutes } from './routes/passes.ts'
@@ -38,6 +39,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       },
       'GET /v1/bootstrap': bootstrapRoute(others),
       'GET /network/audit': auditRoute,
+      'PUT /network/budget': budgetRoute,
       ...metricsRoutes,
       ...passRoutes,
       ...roomRoutes,

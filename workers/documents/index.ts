@@ -2,6 +2,8 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
   DOCUMENT_HEADERS,
   READ_SUBPROTOCOL_PREFIX,
@@ -12,7 +14,9 @@ import {
   DOCUMENT_CHECKPOINT_ENTRIES,
   DOCUMENT_IDLE_MS,
   SYNC_DOCUMENTS_MAX,
+  SYNC_RATE,
 } from '../../protocol/documents/limits.ts'
+import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
@@ -31,6 +35,7 @@ const path = {
   id: described("The document's id", base64urlOf(SIZES.hash)),
 }
 const query = { network: networkName }
+const syncBuckets = new BucketTable(PAYERS)
 
 export const documents: EdgeFeature = {
   name: 'documents',
@@ -68,7 +73,9 @@ async function findNews(c: EdgeContext): Promise<Response> {
     return refuse(c, 413, 'too-large', `ask about at most ${SYNC_DOCUMENTS_MAX} documents at once`)
   if (body.length % SYNC_ITEM_BYTES !== 0)
     return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
+  const payer = await payerOf(c)
   const answers = Array.from({ length: body.length / SYNC_ITEM_BYTES }, (_, index) => {
+    if (payer !== undefined && !syncBuckets.take(`${payer}`, SYNC_RATE, Date.now()).ok) return true
     const item = body.subarray(index * SYNC_ITEM_BYTES, (index + 1) * SYNC_ITEM_BYTES)
     const log = logOf(c, toBase64url(item.subarray(0, SIZES.hash)))
     return log.hasNews(item.slice(SIZES.hash), c.get('lease') === undefined)

@@ -42,16 +42,26 @@ describe('the ledger', () => {
     expect(restarted.exhausted(2 * DAY_MS)).toBeUndefined()
   })
 
-  it('bounds the stored total across days, and has room again when data expires or is released', () => {
+  it('bounds the stored total, and still has room on every day of a year in which ten addresses store all they can', () => {
+    const ledger = new Ledger(1)
+    const large = { rows: 2, bytes: 100_000, keptDays: 180 }
+    for (let day = 1; day <= 365; day++) {
+      expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
+      expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(5)
+      expect(ledger.exhausted(day * DAY_MS), 'after one address').toBeUndefined()
+      for (let payer = 1; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
+      expect(ledger.storedBytes).toBeLessThanOrEqual(STORED_BYTES_MAX)
+    }
+  })
+
+  it('says that stored data is the cause of a small budget, and has the full budget again when data is released', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 100_000, keptDays: 180 }
     for (let day = 1; day <= 20; day++)
       for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
-    expect(ledger.storedBytes).toBe(STORED_BYTES_MAX)
-    expect(ledger.exhausted(181 * DAY_MS)).toContain('stored data')
-    ledger.release(1_000_000)
-    expect(drain(ledger, 1, large, 181 * DAY_MS).grants).toBe(10)
-    expect(ledger.exhausted(182 * DAY_MS)).toBeUndefined()
+    expect(ledger.exhausted(20 * DAY_MS)).toContain('stored data')
+    ledger.release(STORED_BYTES_MAX / 2)
+    expect(drain(ledger, 1, large, 21 * DAY_MS).grants).toBe(PAYER_BUDGET.bytes / large.bytes)
   })
 })
 

@@ -73,8 +73,8 @@ async function subscribe(c: EdgeContext): Promise<Response> {
 async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
   const mailbox = await ownMailbox(c)
   if (mailbox instanceof Response) return mailbox
-  // Subscribing pays for the deletion too.
-  if (subscription !== null) await pay(c, ownerCost(3, subscription.endpoint.length))
+  // Subscribing pays for the deletion too. The cost of the mailbox covers the bytes, because each subscription replaces the last.
+  if (subscription !== null) await pay(c, ownerCost(3))
   await mailbox.askFeature('push', subscription)
   return c.body(null, 204)
 }

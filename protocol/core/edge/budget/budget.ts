@@ -83,10 +83,8 @@ export class Budget {
   }
 
   /** Tells the ledger that stored bytes were deleted early. A lost notice only leaves its total too high until they would have expired. */
-  release(payer: Payer, bytes: number): Promise<void> {
-    return payer === undefined || bytes <= 0
-      ? Promise.resolve()
-      : this.#service.release(bytes).catch(() => {})
+  release(bytes: number): Promise<void> {
+    return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
   }
 
   #pay(payer: number, cost: Cost): Promise<void> | undefined {

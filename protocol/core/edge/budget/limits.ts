@@ -22,6 +22,8 @@ export const METRICS_ALLOWANCE_ROWS = 1_000
 export const STORED_BYTES_MAX = 4_000 * MB
 /** Data without an expiry is counted for this long. The ledger does not learn when it is deleted. */
 export const KEPT_DAYS_MAX = 180
+/** The last part of the stored total. It is handed out so slowly that it lasts until older data has expired. */
+export const STORED_RESERVE_BYTES = 1_000 * MB
 
 /** Addresses and users are hashed to this many payers, so the ledger has a fixed size. Two that collide share one budget. */
 export const PAYERS = 4_096

@@ -4,9 +4,18 @@
 // of each payer and of the whole deployment, and starts again at 00:00 UTC, like Cloudflare's own quotas. It also remembers on which day
 // the granted bytes expire, so that it can bound the total that is stored. It never grants more than a budget holds.
 //
+// A full store must not block all writes for months. So as it fills, the daily budgets of bytes shrink to a rate that it can sustain.
+//
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
 
-import { DEPLOYMENT_BUDGET, PAYER_BUDGET, STORED_BYTES_MAX, TYPICAL_WRITE } from './limits.ts'
+import {
+  DEPLOYMENT_BUDGET,
+  KEPT_DAYS_MAX,
+  PAYER_BUDGET,
+  STORED_BYTES_MAX,
+  STORED_RESERVE_BYTES,
+  TYPICAL_WRITE,
+} from './limits.ts'
 
 const DAY_MS = 86_400_000
 
@@ -86,13 +95,16 @@ export class Ledger {
   }
 
   #exhausted(payer: number | undefined, more: Amount): string | undefined {
+    const { total } = this.state
+    const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
+    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (KEPT_DAYS_MAX + 1)
+    const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
     const fits = (budget: Amount, used: Amount) =>
-      covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale }, plus(used, more))
-    if (this.storedBytes + more.bytes > STORED_BYTES_MAX * this.#scale)
-      return "the edge's budget for stored data is used up"
-    if (!fits(DEPLOYMENT_BUDGET, this.state.total)) return "the edge's daily storage budget is used up"
+      covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share }, plus(used, more))
+    const why = share < 1 ? ', and is small because the edge has little room left for stored data' : ''
+    if (!fits(DEPLOYMENT_BUDGET, total)) return `the edge's daily storage budget is used up${why}`
     if (payer !== undefined && !fits(PAYER_BUDGET, this.state.payers.get(payer) ?? NOTHING))
-      return 'the daily storage budget of this address or user is used up'
+      return `the daily storage budget of this address or user is used up${why}`
     return undefined
   }
 

@@ -1,0 +1,112 @@
+// What the budgets charge must match what is stored, in both directions. Each test repeats an attack of the security review.
+
+import { CID } from 'multiformats/cid'
+import { sha256 } from 'multiformats/hashes/sha2'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { TestEdge } from '../../cli/test-edge.ts'
+import { SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
+import { newOwner, publicationOf } from '../mail/participants.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
+import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
+
+const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+
+let edge: TestEdge
+beforeAll(async () => {
+  edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+})
+afterAll(() => edge.close())
+
+async function ledger(): Promise<{ rowsToday: number; storedBytes: number }> {
+  return (await (await fetch(`${edge.url}/health`, { headers })).json()).budget
+}
+
+it('charges nothing for a repeated prekey publication, and no bytes for one that replaces others', async () => {
+  const [url, owner] = [edge.url, await newOwner()]
+  const publish = async (publication: Uint8Array) =>
+    expect(
+      (await request(`${url}/v1/mailboxes/${owner.text}/prekeys`, owner, 'PUT', publication)).status,
+    ).toBe(200)
+  const [first, second] = [await publicationOf(owner, 64), await publicationOf(owner, 64)]
+  for (const publication of [first, second]) await publish(publication)
+  const before = await ledger()
+  for (let round = 0; round < 10; round++) await publish(second)
+  expect(await ledger()).toEqual(before)
+  for (let round = 0; round < 5; round++)
+    for (const publication of [first, second]) await publish(publication)
+  expect((await ledger()).storedBytes - before.storedBytes).toBeLessThan(2 * first.length)
+})
+
+it('stops counting large mail as stored once it is acknowledged', async () => {
+  const [url, owner] = [edge.url, await newOwner()]
+  await openMailbox(url, owner)
+  await putEnvelope(url, owner, 262_144)
+  const before = await ledger()
+  const messages = `${url}/v1/mailboxes/${owner.text}/messages`
+  const [{ id }] = (await request(messages, owner, 'GET')).body.messages
+  await request(`${messages}/${id}`, owner, 'DELETE')
+  await expect.poll(async () => before.storedBytes - (await ledger()).storedBytes).toBe(262_144)
+})
+
+it('lets the admin correct the stored total', async () => {
+  await openMailbox(edge.url, await newOwner())
+  const body = JSON.stringify({ storedBytes: 1_000 })
+  const response = await fetch(`${edge.url}/network/budget`, { method: 'PUT', headers, body })
+  expect(await response.json()).toEqual({ storedBytes: 1_000 })
+  await edge.evict()
+  expect((await ledger()).storedBytes).toBe(1_000)
+})
+
+it('bounds the objects that an address wakes by asking about many documents, and hides no news', async () => {
+  const [url, peer] = [edge.url, await newOwner()]
+  await edge.resetMeters()
+  for (let round = 0; round < 10; round++) {
+    const answer = await request(`${url}/v1/documents/sync`, peer, 'POST', random(50 * SYNC_ITEM_BYTES))
+    expect(answer.body).toEqual(Array(50).fill(true))
+  }
+  expect((await edge.meters()).objectRequests).toBeLessThan(220)
+})
+
+it('writes no row for each refused mail', async () => {
+  await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
+  const [url, owner] = [scarce.url, await newOwner()]
+  await openMailbox(url, owner)
+  const stranger = { ...owner, accessKey: random(32) }
+  const refuse = async (times: number) => {
+    for (let time = 0; time < times; time++) {
+      await expect(putEnvelope(url, stranger)).rejects.toThrow()
+      await scarce.advance(1_000)
+    }
+  }
+  await refuse(1)
+  await scarce.resetMeters()
+  await refuse(50)
+  expect((await scarce.meters()).rowsWritten).toBeLessThan(10)
+})
+
+it('charges spaced DHT values for the rows that they write', async () => {
+  const [url, peer] = [edge.url, await newOwner()]
+  const put = async () => {
+    const value = random(16)
+    await request(
+      `${url}/v1/dht/records/${CID.createV1(0x55, await sha256.digest(value))}?ttl=60`,
+      peer,
+      'PUT',
+      value,
+    )
+  }
+  for (let round = 0; round < 60; round++) await put()
+  await edge.advance(600_000)
+  const before = await ledger()
+  await edge.resetMeters()
+  for (let round = 0; round < 6; round++) {
+    await edge.replaceIsolates()
+    await put()
+    await edge.advance(300_000)
+  }
+  const { rowsWritten, by } = await edge.meters()
+  expect(rowsWritten, JSON.stringify(by.rowsWritten)).toBeLessThanOrEqual(
+    (await ledger()).rowsToday - before.rowsToday,
+  )
+})
