@@ -4,6 +4,7 @@ import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
+import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { newOwner, publicationOf } from '../mail/participants.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
@@ -68,6 +69,17 @@ it('bounds the objects that an address wakes by asking about many documents, and
   expect((await edge.meters()).objectRequests).toBeLessThan(220)
 })
 
+it('charges for a replayed list of provider records, because it wakes many shards', async () => {
+  const [url, peer] = [edge.url, await newOwner()]
+  const keys = Array.from({ length: 64 }, () => random(32))
+  const list = await signProvided(peer, keys, { ttlSeconds: 3_600, region: 'weur', createdMs: Date.now() })
+  const before = await ledger()
+  await edge.resetMeters()
+  for (let round = 0; round < 30; round++) await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  const { objectRequests } = await edge.meters()
+  expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
+})
+
 it('writes no row for each refused mail', async () => {
   await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
   const [url, owner] = [scarce.url, await newOwner()]
@@ -97,7 +109,7 @@ it('charges spaced DHT values for the rows that they write', async () => {
     )
   }
   for (let round = 0; round < 60; round++) await put()
-  await edge.advance(600_000)
+  await edge.advance(7_200_000)
   const before = await ledger()
   await edge.resetMeters()
   for (let round = 0; round < 6; round++) {
@@ -105,6 +117,7 @@ it('charges spaced DHT values for the rows that they write', async () => {
     await put()
     await edge.advance(300_000)
   }
+  await edge.advance(7_200_000)
   const { rowsWritten, by } = await edge.meters()
   expect(rowsWritten, JSON.stringify(by.rowsWritten)).toBeLessThanOrEqual(
     (await ledger()).rowsToday - before.rowsToday,
