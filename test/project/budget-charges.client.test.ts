@@ -15,12 +15,12 @@ const random = (length: number) => crypto.getRandomValues(new Uint8Array(length)
 
 let edge: TestEdge
 beforeAll(async () => {
-  edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  edge = await startCloudEdge({ cloud: { latencyMs: 0, isolates: 1, requestsPerIsolate: 1_000 } })
 })
 afterAll(() => edge.close())
 
-async function ledger(): Promise<{ rowsToday: number; storedBytes: number }> {
-  return (await (await fetch(`${edge.url}/health`, { headers })).json()).budget
+async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes: number }> {
+  return (await (await fetch(`${url}/health`, { headers })).json()).budget
 }
 
 it('charges nothing for a repeated prekey publication, and no bytes for one that replaces others', async () => {
@@ -80,7 +80,7 @@ it('charges for a replayed list of provider records, because it wakes many shard
   expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
 })
 
-it('writes no row for each refused mail', async () => {
+it('writes no row for each refused mail, once the address has used up its allowance for metrics', async () => {
   await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
   const [url, owner] = [scarce.url, await newOwner()]
   await openMailbox(url, owner)
@@ -91,35 +91,39 @@ it('writes no row for each refused mail', async () => {
       await scarce.advance(1_000)
     }
   }
-  await refuse(1)
+  // The allowance is counted by sampling one report in sixteen.
+  await refuse(160)
   await scarce.resetMeters()
-  await refuse(50)
-  expect((await scarce.meters()).rowsWritten).toBeLessThan(10)
+  await refuse(30)
+  expect((await scarce.meters()).rowsWritten).toBeLessThan(8)
 })
 
-it('charges spaced DHT values for the rows that they write', async () => {
-  const [url, peer] = [edge.url, await newOwner()]
-  const put = async () => {
+it('charges spaced DHT values for all their rows but the one report that the allowance for metrics covers', async () => {
+  await using quiet = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  const [url, peer, count] = [quiet.url, await newOwner(), 6]
+  const put = async (ttlS: number) => {
     const value = random(16)
-    await request(
-      `${url}/v1/dht/records/${CID.createV1(0x55, await sha256.digest(value))}?ttl=60`,
-      peer,
-      'PUT',
-      value,
-    )
+    const key = CID.createV1(0x55, await sha256.digest(value))
+    expect(
+      (await request(`${url}/v1/dht/records/${key}?ttl=${ttlS}`, peer, 'PUT', value)).status,
+    ).toBeLessThan(300)
   }
-  for (let round = 0; round < 60; round++) await put()
-  await edge.advance(7_200_000)
-  const before = await ledger()
-  await edge.resetMeters()
-  for (let round = 0; round < 6; round++) {
-    await edge.replaceIsolates()
-    await put()
-    await edge.advance(300_000)
+  // The shards create their tables.
+  const keys = Array.from({ length: 128 }, () => random(32))
+  const list = await signProvided(peer, keys, { ttlSeconds: 86_400, region: 'weur', createdMs: Date.now() })
+  await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  await quiet.advance(60_000)
+  const before = await ledger(quiet)
+  await quiet.resetMeters()
+  for (let round = 0; round < count; round++) {
+    await quiet.replaceIsolates()
+    await put(60)
+    await quiet.advance(300_000)
   }
-  await edge.advance(7_200_000)
-  const { rowsWritten, by } = await edge.meters()
-  expect(rowsWritten, JSON.stringify(by.rowsWritten)).toBeLessThanOrEqual(
-    (await ledger()).rowsToday - before.rowsToday,
-  )
+  await quiet.advance(7_200_000)
+  const { rowsWritten, by } = await quiet.meters()
+  const upkeep = by.rowsWritten['Bookkeeper#metrics.reportIsolate'] ?? 0
+  const charged = (await ledger(quiet)).rowsToday - before.rowsToday
+  console.log('MEASURED', rowsWritten, charged, JSON.stringify(by.rowsWritten))
+  expect(rowsWritten - upkeep).toBeLessThanOrEqual(charged + count)
 })

@@ -40,9 +40,9 @@ export function askShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const ask = () => askSites(c, sites, requests)
-  // A refused list of keys may still have been stored by some shards, and other regions may have stored what the nearest one had.
+  // A list of keys is never refunded, because it wakes many shards and some may store it. Other regions may have stored what the nearest one had.
   const wrote = (answer: ShardAnswer, index: number) =>
-    sites.length > 1 || (answer.kind === 'stored' ? answer.isNew : requests[index]?.kind === 'provide')
+    sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
   return cost.rows === 0 ? ask() : paidWrite(c, cost, ask, (answers) => answers.some(wrote))
 }
 

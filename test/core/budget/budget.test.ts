@@ -34,7 +34,7 @@ describe('the ledger', () => {
 
   it("refuses everyone at the deployment's budget until the next day, also after a restart", () => {
     const ledger = new Ledger(1)
-    for (let payer = 0; payer < 10; payer++) drain(ledger, payer, WRITE, DAY_MS)
+    for (let payer = 0; payer < 12; payer++) drain(ledger, payer, WRITE, DAY_MS)
     expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
     const restarted = new Ledger(1, ledger.state)
     expect(restarted.exhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
