@@ -3,17 +3,14 @@
 import type { Waypost } from './core/api.ts'
 import * as features from './features.ts'
 
-/** Skips those in `opened`. A feature that fails does not stop the others, and the call rejects with its error. */
+/** Opens all features at once, except those in `opened`. A feature that fails does not stop the others, and the call rejects with its error. */
 export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Promise<void> {
-  const errors: unknown[] = []
-  for (const open of Object.values<(waypost: Waypost) => unknown>(features)) {
-    if (opened.has(open)) continue
-    try {
+  const missing = Object.values<(waypost: Waypost) => unknown>(features).filter((open) => !opened.has(open))
+  const results = await Promise.allSettled(
+    missing.map(async (open) => {
       await open(waypost)
       opened.add(open)
-    } catch (error) {
-      errors.push(error)
-    }
-  }
-  if (errors.length > 0) throw errors[0]
+    }),
+  )
+  for (const result of results) if (result.status === 'rejected') throw result.reason
 }

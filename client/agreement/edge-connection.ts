@@ -4,7 +4,7 @@ import { decodeEdgeFrame, type Welcome } from '../../protocol/agreement/crypto/w
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { type EdgeDirectory, roomErrorOf, SocketRunner } from '../core/index.ts'
+import type { FeatureHost, FeatureSocket } from '../core/index.ts'
 
 export interface EdgeListener {
   received(frame: Welcome | readonly Uint8Array[]): void
@@ -14,16 +14,15 @@ export interface EdgeListener {
 }
 
 export function edgeConnection(
-  edges: EdgeDirectory,
+  host: FeatureHost,
   room: string,
   tag: string,
   listener: EdgeListener,
-): SocketRunner {
+): FeatureSocket {
   const path = `v1/agreements/${encodeURIComponent(room)}${tag && `?tag=${tag}`}`
-  const socket = new SocketRunner({
-    pingMs: AGREEMENT_PING_MS,
-    sockets: (dispatch) => edges.keepRoomSocket(path, room, dispatch),
-    offer: (pass) => edges.joinOffer(pass),
+  const socket = host.createSocket({
+    path,
+    room,
     received: (bytes) => {
       // After reconnecting, we would only send the refused proposal again.
       if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
@@ -34,11 +33,11 @@ export function edgeConnection(
       }
       const frame = tryDecode(bytes)
       if (frame === undefined) return
-      if (!Array.isArray(frame)) socket.accepted(frame.pass)
+      if (!Array.isArray(frame)) socket.accepted(AGREEMENT_PING_MS, frame.pass)
       listener.received(frame)
     },
     lost: () => listener.lost(),
-    ended: (reason, { cause, edge }) => listener.ended(roomErrorOf(reason, room, cause, edge.url)),
+    ended: (error) => listener.ended(error),
   })
   return socket
 }

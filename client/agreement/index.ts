@@ -9,7 +9,6 @@ import { configure } from '../connections/index.ts'
 import {
   accessOf,
   checkOptions,
-  excludeFromRoom,
   type FeatureHost,
   hostOf,
   oncePerMicrotask,
@@ -111,14 +110,11 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
   const access = accessOf(room, 'openAgreement')
   return {
     name: room.name,
-    tabs: () => access.tabs,
+    tabs: () => access.members,
     requireSend: access.requireSend,
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
-        excludeFromRoom(
-          room,
-          ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
-        )
+        access.exclude(({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id))
     },
     release: room.on('state', (state, error) => state === 'closed' && closed(error)),
   }
@@ -126,7 +122,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
 
 function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
   host.edges.forgetRefusal()
-  const room = host.joinRoom(NETWORK_ROOM, Number.POSITIVE_INFINITY) // The agreement's own timeout ends it.
+  const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY) // The agreement's own timeout ends it.
   return {
     name: NETWORK_ROOM,
     tabs: () => room.members,
@@ -149,7 +145,6 @@ function agreementsOf(host: FeatureHost): Map<string, OpenAgreement> {
   clients.set(host, open)
   host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
   host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
-  host.edges.onMoved(() => forEach(({ edge }) => edge.dispatch({ kind: 'moved' })))
   host.onClose(() => Promise.all([...open.values()].map((agreement) => agreement.close())))
   return open
 }

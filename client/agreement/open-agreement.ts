@@ -15,8 +15,8 @@ import {
   checkOptions,
   type Endpoint,
   type FeatureHost,
+  type FeatureSocket,
   Listeners,
-  type SocketRunner,
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { decisionOf } from './decisions.ts'
@@ -39,7 +39,7 @@ export interface Place {
 }
 
 export class OpenAgreement {
-  readonly edge: SocketRunner
+  readonly edge: FeatureSocket
   readonly #host: FeatureHost
   readonly #place: Place
   readonly #options: AgreementOptions
@@ -63,7 +63,7 @@ export class OpenAgreement {
         .then(() => this.#state !== 'closed' && task())
         .catch((error) => this.close(error))
     }
-    this.edge = edgeConnection(host.edges, place.name, place.tag, {
+    this.edge = edgeConnection(host, place.name, place.tag, {
       received: (frame) =>
         inTurn(() => ('edge' in frame ? this.#welcomed(frame) : this.#receiveBatch(frame))),
       lost: () => inTurn(() => this.#setConnected(false)),
@@ -73,7 +73,7 @@ export class OpenAgreement {
 
   /** Resolves when all decisions that the edge has are verified. */
   start(): Promise<Agreement> {
-    this.edge.dispatch({ kind: 'start' })
+    this.edge.start()
     return this.#opening.promise
   }
 

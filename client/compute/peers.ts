@@ -190,7 +190,7 @@ export class Peers {
   }
 
   get #members(): readonly Endpoint[] {
-    return this.#access.tabs.filter((tab) => !lacks(tab, DENIED.send))
+    return this.#access.members.filter((tab) => !lacks(tab, DENIED.send))
   }
 
   /** Removes peers that have left the room, and greets new members. */

@@ -34,7 +34,7 @@ export class Connections {
     this.traffic = new Traffic(host, this.settings, isLive)
     this.circuits = new Circuits(host, this.settings, this.traffic, (peer) => this.pool.isHeld(peer))
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    host.shapeStreams(this.traffic)
+    host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
       held: host.links.all.filter(({ tab }) => this.pool.isHeld(keyOf(tab))).length,
       circuits: this.circuits.size,

@@ -3,7 +3,7 @@
 
 import { CHAT_MS, LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type FeatureHost, hostOf, nowMs, type To, type Waypost } from '../core/index.ts'
+import { type FeatureHost, hostOf, nowMs, type StreamShaper, type To, type Waypost } from '../core/index.ts'
 import type { Connections } from './connections.ts'
 import type {
   ConnectionsStatus,
@@ -90,7 +90,7 @@ class Loader {
   constructor(host: FeatureHost) {
     this.#host = host
     host.onMessage((from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore))
-    host.shapeStreams({
+    const streamShaper: StreamShaper = {
       turn: (to, share, bytes) => {
         if (!this.#isNeeded()) return undefined
         return this.load().then(
@@ -101,7 +101,8 @@ class Loader {
       moved: (tab, isOurs, bytes) => {
         if (this.#isNeeded()) this.load().then(({ traffic }) => traffic.moved(tab, isOurs, bytes), ignore)
       },
-    })
+    }
+    host.extend({ streamShaper })
   }
 
   load(): Promise<Connections> {
@@ -121,9 +122,9 @@ class Loader {
   }
 
   #isLive(): boolean {
-    const { links } = this.#host
-    const isChatting = this.chatRequests > 0 && nowMs() < links.messageAtMs + CHAT_MS
-    return isChatting || links.hasCall || nowMs() < links.datagramAtMs + LIVE_MS
+    const { messageAtMs, datagramAtMs, isRealtime } = this.#host.links.activity
+    const isChatting = this.chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
+    return isChatting || isRealtime || nowMs() < datagramAtMs + LIVE_MS
   }
 }
 

@@ -1,9 +1,9 @@
 // A client of one network: its rooms, its links to peers, and the messages on them. Applications see `api`.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
@@ -16,14 +16,12 @@ import type {
   Contact,
   Fields,
   JoinOptions,
-  MailOptions,
-  MailReceipt,
   Room,
   To,
   Via,
   Waypost,
 } from './api.ts'
-import { nowMs, setAlarm } from './base/clock.ts'
+import { nowMs } from './base/clock.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { checkOptions } from './base/options.ts'
@@ -34,17 +32,17 @@ import {
   type ChannelOwner,
   decodeMessage,
   type OwnerSendOptions,
-  observeHandling,
   type ReceivedMessage,
   reject,
   tryDecodeCbor,
 } from './channels/messages.ts'
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
-import type { ClientFeatures } from './host/feature-host.ts'
+import type { ClientFeatures } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
-import { type Handling, type PeerLink, UNACKNOWLEDGED } from './link/peer-link.ts'
+import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
+import { block } from './room/blocked-peers.ts'
 import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
 import { FormerRooms } from './room/room-delivery.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
@@ -75,7 +73,6 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until the first stream. */
   streams: Streams | undefined
-  #loadingStreams: Promise<Streams> | undefined
   /** Undefined until the first feature is open. */
   features: ClientFeatures | undefined
   /** Channels of the client belong to no room, so a message on them needs `to`. */
@@ -86,15 +83,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly channels = new Channels<Contact>(this)
   readonly #listeners = new Listeners<ClientEvents>('waypost', ['status'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
-  readonly #openFeatures: (waypost: Waypost) => Promise<unknown>
-  #loadingFeatures: Promise<unknown> | undefined
-  #featuresError: unknown
+  readonly #openFeatures: () => Promise<unknown>
   #loadTimer: ReturnType<typeof setTimeout> | undefined
-  /** Messages of links that are compared with those of mailboxes, in order. */
-  #comparing: Promise<unknown> = Promise.resolve()
   readonly #stopWatching: readonly (() => void)[]
-  /** Number of mail messages whose `send()` has timed out, and that are still on their way. */
-  #overdue = 0
   /** When we last left a room, or failed to join one. */
   #forgotRoomAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
@@ -103,7 +94,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   constructor(parts: ClientParts, openFeatures: (waypost: Waypost) => Promise<unknown>) {
     this.parts = parts
     this.links = new Links(parts, this)
-    this.#openFeatures = openFeatures
+    this.#openFeatures = lazy(() => openFeatures(this.api))
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
@@ -111,23 +102,22 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         for (const connection of this.connections) connection.dispatch({ kind: 'pageHidden' })
       }),
     ]
-    parts.edges.moved = () => this.#networkChanged('moved')
-    parts.edges.onlineChanged = this.#statusChanged
-    parts.edges.onTrouble = () => void this.loadFeatures() // One of them may know other edges.
+    parts.edges.events.add('moved', () => this.#networkChanged('moved'))
+    parts.edges.events.add('online', this.#statusChanged)
+    parts.edges.events.add('trouble', () => void this.loadFeatures()) // A feature may know other edges.
     const close = () => this.#close()
     this.api = {
       id: parts.identity.id,
       join: (name, options) => this.#join(name, options),
       channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options),
-      block: async (peer, isBlocked = true) =>
-        (await import('./blocked-peers.ts')).block(this, peer, isBlocked),
+      block: (peer, isBlocked = true) => block(this, peer, isBlocked),
       status: () => statusOf(this),
       on: (event, listener) => this.#listeners.add(event, listener),
       close,
       [Symbol.asyncDispose]: close,
     } as Waypost
     clients.set(this.api, this)
-    if (parts.isPersistent) void this.loadFeatures() // Mail may be waiting.
+    if (parts.isPersistent) void this.loadFeatures() // Features may have stored work to resume.
   }
 
   get isClosed(): boolean {
@@ -142,11 +132,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   /** Opens the features that every client has. If some do not open, the next call tries again. */
   async loadFeatures(): Promise<ClientFeatures | undefined> {
-    this.#loadingFeatures ??= this.#openFeatures(this.api).catch((error) => {
-      this.#loadingFeatures = undefined
-      this.#featuresError = error
-    })
-    await this.#loadingFeatures
+    await this.#openFeatures().catch(() => {}) // The calls that need a missing feature report the failure.
     return this.features
   }
 
@@ -234,25 +220,17 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: contactOf(from) })
     const [, id] = message.values
-    if (!this.parts.isPersistent || !(id instanceof Uint8Array)) return deliver(handling)
-    // The same message may come by a mailbox too.
-    this.#comparing = this.#comparing.then(async () => {
-      const away = (await this.loadFeatures())?.away
-      const [observed, handled] = observeHandling(handling)
-      if (away === undefined || (await away.isNew(from.id, id, bytes, via, handled))) return deliver(observed)
-      this.dropped('duplicate')
-      handling.finish()
-    })
+    const router = this.features?.extensions.messageRouter
+    if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
+    else router.receive({ from: from.id, id, data: bytes, via, handling }, deliver)
   }
 
-  /** Receives a message from a mailbox or from another tab. Resolves to true when a listener has handled it, and to false if it is rejected. */
-  receiveMail(from: Endpoint, bytes: Uint8Array, via: Via): Promise<boolean> {
-    const [handling, handled] = observeHandling(UNACKNOWLEDGED)
+  /** Receives a message that a feature has carried. It must be for one of the client's own channels. */
+  receiveRouted(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): void {
     const message = this.#decode(from, bytes, via, handling)
-    const isForChannel = message?.room === '' && typeof message.values[0] === 'string'
-    if (isForChannel) this.channels.receive({ ...message, from: contactOf(from) })
-    else if (message !== undefined) reject(this, message, 'invalid')
-    return handled
+    if (message === undefined) return
+    if (isForClientChannel(message)) this.channels.receive({ ...message, from: contactOf(from) })
+    else reject(this, message, 'invalid')
   }
 
   /** Returns undefined if the message is rejected. */
@@ -260,9 +238,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
     const message = decodeMessage(from, bytes, via, handling)
     if (message === undefined) return void reject(this, { handling }, 'invalid')
-    // A reply has a number in place of the channel.
-    const isMail = message.room === '' && typeof message.values[0] === 'string'
-    return isMail && lacks(from, DENIED.mail) ? void reject(this, message, 'not-allowed') : message
+    const isDenied = isForClientChannel(message) && lacks(from, DENIED.mail)
+    return isDenied ? void reject(this, message, 'not-allowed') : message
   }
 
   receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void {
@@ -292,67 +269,40 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   // ---- channels of the client ------------------------------------------------------------------------------------------
 
-  /** Sends to the tab, if it is connected. Else to the peer, or to its mailbox. */
+  /** Sends to the endpoint that `to` names, if it is connected, and otherwise to the peer. */
   async send(
     bytes: Uint8Array,
-    { to, reliable, ttlMs, ...options }: MailOptions & OwnerSendOptions,
+    { to, ...options }: OwnerSendOptions,
     id?: Uint8Array,
+    channel = '',
   ): Promise<Via> {
     if (to === undefined) throw new TypeError('send: `to` is missing; name a peer')
-    const peer = typeof to === 'string' ? to : to.id
+    const peer = (typeof to === 'string' ? to : to.id) as PeerId
     const link = this.#linkTo(to, 'send')
-    if (reliable === false) {
+    if (options.reliable === false) {
       link?.connect()
       link?.sendDatagram(bytes)
       return link?.via ?? 'relay'
     }
-    const isForTab = link !== undefined && link.connectionId === (to as Partial<Endpoint>).connectionId
-    const { priority = 'normal', timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const byLink = async (path: PeerLink | undefined, timeoutMs: number) =>
+    const byLink = async (path: PeerLink | undefined, timeoutMs = DEFAULT_TIMEOUT_MS) =>
       path?.send(options.isUnordered ? 'replies' : 'control', bytes, { ...options, timeoutMs }) ??
       this.#unreachable(peer)
-    if (!this.parts.isPersistent || isForTab || id === undefined) return byLink(link, timeoutMs)
-    const sending = this.loadFeatures().then(async (features) => {
-      if (features?.away === undefined) return byLink(link, timeoutMs)
-      // Mail may hold the message back for a while, and by then another link may lead to the peer.
-      const newest = link && {
-        tab: () => this.#linkTo(to, 'send')?.connectionId,
-        send: (timeoutMs: number) => byLink(this.#linkTo(to, 'send'), timeoutMs),
-      }
-      const message = { to: peer as PeerId, id, data: bytes, priority, ttlMs, signal, link: newest }
-      return (await features.away.send(message)).via
-    })
-    return this.#waitForMail(sending, { to: peer, id: toBase64url(id) }, timeoutMs)
+    const isForEndpoint = link !== undefined && link.connectionId === (to as Partial<Endpoint>).connectionId
+    const router = this.features?.extensions.messageRouter
+    if (router === undefined || isForEndpoint || id === undefined) return byLink(link, options.timeoutMs)
+    // The router may hold the message for a while, and by then another link may lead to the peer.
+    const newest = link && {
+      tab: () => this.#linkTo(to, 'send')?.connectionId,
+      send: (timeoutMs: number) => byLink(this.#linkTo(to, 'send'), timeoutMs),
+    }
+    return router.send({ to: peer, channel, id, data: bytes, options, link: newest })
   }
 
-  /** Number of the application's reliable messages that no peer and no mailbox has yet. */
+  /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.unsent + this.#overdue + (this.features?.away?.inherited ?? 0)
+    let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
     for (const view of this.views.values()) count += view.unsent
     return count
-  }
-
-  /** Limits the wait, but not the sending. An outcome that comes after the timeout is reported as a receipt. */
-  #waitForMail(sending: Promise<Via>, mail: Omit<MailReceipt, 'state'>, timeoutMs: number): Promise<Via> {
-    return new Promise((resolve, reject) => {
-      const alarm = setAlarm(nowMs() + timeoutMs, () => {
-        const cause = this.parts.edges.problem
-        const why = cause ? ` (${cause.message})` : ''
-        const problem = `neither the peer ${mail.to} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
-        const hint =
-          'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
-        reject(new WaypostError('timeout', problem, { hint, cause, messageId: mail.id }))
-        this.#overdue++
-        void sending
-          .finally(() => this.#overdue--)
-          .then(
-            (via) => via === 'mailbox' || this.channels.receiptCame({ ...mail, state: 'delivered' }),
-            // After `closed`, the message is still in the outbox.
-            ({ code }) => code === 'closed' || this.channels.receiptCame({ ...mail, state: 'failed' }),
-          )
-      })
-      void sending.then(resolve, reject).then(alarm.cancel)
-    })
   }
 
   checkRight(to?: To): void {
@@ -380,9 +330,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   #unreachable(peer: string): never {
-    const cause = this.parts.isPersistent ? this.#featuresError : undefined
-    const hint = cause === undefined ? {} : { cause, hint: 'Mail did not open. `cause` says why.' }
-    throw new WaypostError('peer-unreachable', `the peer ${peer} is in no room with this client`, hint)
+    throw new WaypostError('peer-unreachable', `the peer ${peer} is in no room with this client`)
   }
 
   // ---- streams -------------------------------------------------------------------------------------------------------
@@ -392,16 +340,11 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   /** All calls wait for the same promise, so that messages stay in order while the code loads. */
-  #openStreams(): Promise<Streams> {
-    this.#loadingStreams ??= import('./channels/stream-router.ts').then(({ Streams }) => {
-      this.streams ??= new Streams(this)
-      return this.streams
-    })
-    this.#loadingStreams.catch(() => {
-      this.#loadingStreams = undefined
-    })
-    return this.#loadingStreams
-  }
+  readonly #openStreams = lazy(async () => {
+    const { Streams } = await import('./channels/stream-router.ts')
+    this.streams ??= new Streams(this)
+    return this.streams
+  })
 
   // ---- links ---------------------------------------------------------------------------------------------------------
 
@@ -416,7 +359,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   tabLeft({ id }: PeerLink): void {
-    this.features?.away?.peerLeft(id)
+    this.features?.extensions.messageRouter?.peerLeft(id)
   }
 
   linkEnded(link: PeerLink): void {
@@ -426,8 +369,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   /** `moved`: the client uses another edge. Links keep what they have. */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
     for (const connection of this.connections) connection.dispatch({ kind })
-    if (kind === 'moved') this.features?.edgeMoved()
-    else this.links.networkChanged()
+    if (kind === 'networkChanged') this.links.networkChanged()
   }
 
   // ---- the end -------------------------------------------------------------------------------------------------------
@@ -449,4 +391,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.links.close()
     await this.parts.release()
   }
+}
+
+/** True for a message or a request outside any room. A reply has a number in place of the channel's name. */
+function isForClientChannel({ room, values }: ReceivedMessage): boolean {
+  return room === '' && typeof values[0] === 'string'
 }

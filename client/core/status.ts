@@ -6,7 +6,7 @@ import type { Status } from './api.ts'
 import type { ClientReport } from './base/types.ts'
 import type { Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
-import type { ClientFeatures } from './host/feature-host.ts'
+import type { ClientFeatures } from './extensions.ts'
 import type { Links } from './link/links.ts'
 import type { ActiveRoom } from './room/active-room.ts'
 

@@ -5,17 +5,16 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_PING_MS } from '../../protocol/documents/limits.ts'
-import { type EdgeAccess, roomErrorOf, SocketRunner } from '../core/index.ts'
+import type { EdgeAccess } from '../core/index.ts'
 import type { KeptSocket, SocketListener } from './log-sync.ts'
 
 /** These end a socket, but a later one may be accepted. */
 const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
 export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): KeptSocket {
-  const socket = new SocketRunner({
-    pingMs: DOCUMENT_PING_MS,
-    sockets: (dispatch) => edge.keepSocket(`v1/documents/${id}`, dispatch),
-    offer: (pass) => [
+  const socket = edge.createSocket({
+    path: `v1/documents/${id}`,
+    subprotocols: (pass) => [
       SUBPROTOCOL,
       READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
       PASS_SUBPROTOCOL_PREFIX + pass,
@@ -23,18 +22,12 @@ export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketList
     received: (bytes) => {
       const frame = parseDocumentFrame(bytes)
       if (frame === undefined) return
-      socket.accepted()
+      socket.accepted(DOCUMENT_PING_MS)
       listener.received(frame)
     },
     lost: () => listener.lost(),
-    ended: (reason, { cause }) => {
-      socket.close()
-      listener.lost({
-        error: roomErrorOf(reason, id, cause, edge.url),
-        isPermanent: !TEMPORARY.includes(reason),
-      })
-    },
+    ended: (error, reason) => listener.lost({ error, isPermanent: !TEMPORARY.includes(reason) }),
   })
-  socket.dispatch({ kind: 'start' })
+  socket.start()
   return socket
 }

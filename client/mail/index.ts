@@ -2,6 +2,7 @@
 
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
+import { routerOf } from './channel-router.ts'
 import type { MailStatus } from './mail.ts'
 
 export type { MailStatus }
@@ -17,10 +18,16 @@ declare module '../core/index.ts' {
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
   if (!host.isPersistent) return
-  const { Mail } = await import('./mail.ts')
-  const mail = new Mail(host)
-  host.showStatus(() => mail.status)
-  host.onClose(() => mail.close())
+  const router = routerOf(host)
+  try {
+    const { Mail } = await import('./mail.ts')
+    const mail = new Mail(host)
+    host.showStatus(() => mail.status)
+    host.onClose(() => mail.close())
+  } catch (error) {
+    router.problem = error
+    throw error
+  }
 }
 
 /** Resolves to the id by which the edge knows the mailbox of this device. */

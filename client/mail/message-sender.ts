@@ -26,12 +26,12 @@ import {
   type MailReceipt,
   type MessageLink,
   nowMs,
-  type OutgoingMessage,
   type Receipt,
   type Storage,
   setAlarm,
   wallClockMs,
 } from '../core/index.ts'
+import type { OutgoingMessage } from './channel-router.ts'
 import type { DeviceDirectory } from './device-directory.ts'
 import type { Outbox } from './outbox.ts'
 import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'

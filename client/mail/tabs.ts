@@ -3,7 +3,8 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { MailReceipt, OutgoingMessage, Receipt, ReceivedMessage } from '../core/index.ts'
+import type { MailReceipt, Receipt } from '../core/index.ts'
+import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
 
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 

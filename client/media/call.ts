@@ -4,13 +4,7 @@
 // Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import {
-  type Endpoint,
-  type FeatureHost,
-  type MediaRoom,
-  type RoomOf,
-  withCurrentRole,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
 
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
 const PICTURE_BITS_PER_SECOND = 3_000_000
@@ -46,7 +40,6 @@ interface RemoteStream {
 export class Call {
   readonly #tab: Endpoint
   readonly #host: FeatureHost
-  readonly #roomOf: RoomOf
   readonly #isPolite: boolean
   readonly #senders = new Map<MediaStream, readonly RTCRtpSender[]>()
   readonly #remote = new Map<string, RemoteStream>()
@@ -63,10 +56,9 @@ export class Call {
   /** Signals are handled one after another. */
   #work: Promise<void>
 
-  constructor(tab: Endpoint, host: FeatureHost, roomOf: RoomOf) {
+  constructor(tab: Endpoint, host: FeatureHost) {
     this.#tab = tab
     this.#host = host
-    this.#roomOf = roomOf
     this.#isPolite = host.self.connectionId < tab.connectionId
     this.#work = this.#open()
   }
@@ -125,7 +117,10 @@ export class Call {
 
   /** True if the tab is in none of the rooms where we shared something with each other. */
   get hasLeft(): boolean {
-    return this.#allRooms.size > 0 && ![...this.#allRooms].some((name) => this.#isMember(this.#roomOf(name)))
+    return (
+      this.#allRooms.size > 0 &&
+      ![...this.#allRooms].some((name) => this.#isMember(this.#host.rooms.get(name)))
+    )
   }
 
   /** Sends these streams, each shared in the room of this name, and no others. `receivers` get them, this tab among them. */
@@ -200,15 +195,18 @@ export class Call {
   /** Gives the application new streams, as soon as the room shows the tab. */
   announce(): void {
     for (const remote of this.#remote.values()) {
-      const room = this.#roomOf(this.#rooms[remote.stream.id] ?? '')
+      const room = this.#host.rooms.get(this.#rooms[remote.stream.id] ?? '')
       if (remote.isAnnounced || room === undefined || !this.#isMember(room)) continue
       remote.isAnnounced = true
-      room.receiveMedia(this.#tab, remote.stream, remote.ended.promise)
+      const { stream, ended } = remote
+      room.emitFrom(this.#tab, (listeners, from) =>
+        listeners.emit('media', stream, { from, ended: ended.promise }),
+      )
     }
   }
 
-  #isMember(room: MediaRoom | undefined): boolean {
-    return room?.everyone.some(({ connectionId }) => connectionId === this.#tab.connectionId) === true
+  #isMember(room: RoomAccess | undefined): boolean {
+    return room?.members.some(({ connectionId }) => connectionId === this.#tab.connectionId) === true
   }
 
   /** Looks for a new path, because the network changed or the path is lost. */

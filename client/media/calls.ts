@@ -1,32 +1,23 @@
 // Decides which tab gets which stream. Each pair of tabs that share one has a call.
 
-import {
-  type Endpoint,
-  type FeatureHost,
-  type MediaRoom,
-  type RoomOf,
-  type To,
-  watchNetwork,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type RoomAccess, type To, watchNetwork } from '../core/index.ts'
 import { Call } from './call.ts'
 
 interface SharedStream {
-  readonly room: MediaRoom
+  readonly room: RoomAccess
   readonly stream: MediaStream
   readonly to: To | undefined
 }
 
 export class Calls {
   readonly #host: FeatureHost
-  readonly #roomOf: RoomOf
   readonly #shared = new Set<SharedStream>()
   /** By connection id. */
   readonly #calls = new Map<string, Call>()
   readonly #stopWatching: () => void
 
-  constructor(host: FeatureHost, roomOf: RoomOf) {
+  constructor(host: FeatureHost) {
     this.#host = host
-    this.#roomOf = roomOf
     this.#stopWatching = watchNetwork(() => {
       for (const call of this.#calls.values()) call.reconnect()
     })
@@ -38,7 +29,7 @@ export class Calls {
   }
 
   /** Returns a function that ends it. */
-  share(room: MediaRoom, stream: MediaStream, to: To | undefined): () => void {
+  share(room: RoomAccess, stream: MediaStream, to: To | undefined): () => void {
     const shared = { room, stream, to }
     this.#shared.add(shared)
     this.membersChanged()
@@ -60,11 +51,11 @@ export class Calls {
   membersChanged(): void {
     const streams = new Map<string, { readonly tab: Endpoint; readonly rooms: Map<MediaStream, string> }>()
     for (const { room, stream, to } of this.#shared) {
-      for (const tab of room.everyone) {
+      for (const tab of room.members) {
         if (to !== undefined && !isTo(tab, to)) continue
         const known = streams.get(tab.connectionId) ?? { tab, rooms: new Map() }
         streams.set(tab.connectionId, known)
-        known.rooms.set(stream, room.room)
+        known.rooms.set(stream, room.name)
       }
     }
     for (const { tab, rooms } of streams.values()) this.#call(tab).send(rooms, streams.size)
@@ -81,7 +72,7 @@ export class Calls {
   }
 
   #call(tab: Endpoint): Call {
-    const call = this.#calls.get(tab.connectionId) ?? new Call(tab, this.#host, this.#roomOf)
+    const call = this.#calls.get(tab.connectionId) ?? new Call(tab, this.#host)
     this.#calls.set(tab.connectionId, call)
     return call
   }

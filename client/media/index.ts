@@ -1,6 +1,6 @@
 // Calls as a feature: the audio and video that applications share in rooms.
 
-import { hostOf, type Waypost } from '../core/index.ts'
+import { accessOf, hostOf, type Waypost } from '../core/index.ts'
 import type { CallStatus } from './call.ts'
 import type { Calls } from './calls.ts'
 
@@ -18,14 +18,14 @@ export function openMedia(waypost: Waypost): void {
   let calls: Calls | undefined
   const open = async () => {
     const { Calls } = await import('./calls.ts')
-    calls ??= new Calls(host, roomOf)
+    calls ??= new Calls(host)
     return calls
   }
-  const roomOf = host.onMedia({
-    share: async (room, stream, to) => (await open()).share(room, stream, to),
-    membersChanged: () => calls?.membersChanged(),
-    hasCall: () => calls?.isActive === true,
+  host.extend({
+    addMedia: async (room, stream, to) => (await open()).share(accessOf(room, 'addMedia'), stream, to),
+    hasRealtimeTraffic: () => calls?.isActive === true,
   })
+  host.rooms.onMembersChange(() => calls?.membersChanged())
   // Imports of one module resolve in any order, but an offer must come before its candidates.
   let received = Promise.resolve()
   host.onMessage((from, bytes) => {

@@ -60,7 +60,7 @@ class Reports {
     const { links, suite } = this.#host
     const rooms = [...links.rooms].sort((a, b) => (a.name < b.name ? -1 : 1))
     if (rooms.length === 0) return
-    const { delivered, failed } = links.deliveries
+    const { delivered, failed } = links.activity
     let messages = { delivered: delivered - this.#reported.delivered, failed: failed - this.#reported.failed }
     this.#reported = { delivered, failed }
     const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0

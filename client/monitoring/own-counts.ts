@@ -24,7 +24,7 @@ export class OwnCounts {
     WaypostError.onError = (code) => {
       errors[code] = (errors[code] ?? 0) + 1
     }
-    host.edges.onOnline((isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
+    host.edges.on('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
     host.links.onChange((tab) => this.#linkChanged(tab))
     for (const { tab } of host.links.all) this.#linkChanged(tab)
   }

@@ -26,7 +26,7 @@ export function openPeerExchange(waypost: Waypost): void {
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage((from, bytes) => void load().then((exchange) => exchange.hear(from.id, bytes), ignore))
-  host.edges.onTrouble(() => void load().then((exchange) => exchange.askPeers(), ignore))
+  host.edges.on('trouble', () => void load().then((exchange) => exchange.askPeers(), ignore))
   extendDht(waypost, { findPeers: async (limit, signal) => (await load()).peers(limit, signal) })
 }
 

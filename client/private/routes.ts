@@ -81,7 +81,7 @@ class Routes {
       },
     })
     host.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
-    host.edges.onMoved(() => this.#inbox.edgeMoved())
+    host.edges.on('moved', () => this.#inbox.edgeMoved())
     directory.every(POLL_TICKS, () => this.#inbox.visitMailbox())
     directory.every(1, () => this.#updateAddress())
   }

@@ -1,6 +1,6 @@
 // `useDocument` of `waypost/react`. It has a folder of its own, so the other hooks work without documents.
 
-import { loadFailed } from '../core/base/lazy-code.ts'
+import { loadFailed } from '../core/index.ts'
 import type { DocumentOptions, SharedDocument } from '../documents/index.ts'
 import type { Waypost } from '../index.ts'
 import { type Kind, useShared } from '../react/index.ts'

@@ -4,7 +4,7 @@
 import { useEffect, useRef, useState } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
-import type { Closable } from '../core/api.ts'
+import type { Closable } from '../core/index.ts'
 import type { Waypost } from '../index.ts'
 
 type Client = Waypost | Promise<Waypost>

@@ -79,7 +79,7 @@ function subscriptionsOf(host: FeatureHost): Map<string, Subscription> {
   if (known !== undefined) return known
   const open = new Map<string, Subscription>()
   clients.set(host, open)
-  host.edges.onMoved(() => {
+  host.edges.on('moved', () => {
     for (const subscription of open.values()) subscription.moved()
   })
   host.signal.addEventListener('abort', () => {

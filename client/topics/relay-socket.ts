@@ -1,17 +1,10 @@
 // Keeps the socket to a topic's relay open.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { CLOSE_CODE_BASE, FRAME } from '../../protocol/core/wire/frame-registry.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
-import {
-  type EdgeDirectory,
-  type EdgeSocket,
-  nowMs,
-  roomErrorOf,
-  SocketRunner,
-  wallClockMs,
-} from '../core/index.ts'
+import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../core/index.ts'
 
 export interface RelayListener {
   received(frames: readonly TopicFrame[]): void
@@ -32,33 +25,29 @@ const SLEEP_MIN_MS = 5_000
 const TIME_WAIT_MS = 10_000
 
 export class RelaySocket {
-  readonly #name: string
   readonly #listener: RelayListener
-  readonly #socket: SocketRunner
-  #sockets: EdgeSocket | undefined
+  readonly #socket: FeatureSocket
   /** The device's date minus the monotonic clock, at the last welcome. */
   #skewMs = wallClockMs() - nowMs()
   #endTimeWait: (() => void) | undefined
 
-  constructor(edges: EdgeDirectory, { name, tag }: RelayTarget, listener: RelayListener) {
-    const path = `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`
-    this.#name = name
+  constructor(host: FeatureHost, { name, tag }: RelayTarget, listener: RelayListener) {
     this.#listener = listener
-    this.#socket = new SocketRunner({
-      pingMs: TOPIC_PING_MS,
-      sockets: (dispatch) => {
-        this.#sockets = edges.keepRoomSocket(path, name, dispatch)
-        return this.#sockets
-      },
-      offer: (pass) => edges.joinOffer(pass),
-      received: (bytes, socket) => this.#receive(bytes, socket),
-      answered: (pingedAtMs) => listener.answered?.(pingedAtMs),
-      lost: () => listener.lost(),
-      ended: (reason, { cause, edge }) => listener.ended(roomErrorOf(reason, name, cause, edge.url)),
+    this.#socket = host.createSocket({
+      ...listener,
+      path: `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`,
+      room: name,
+      received: (bytes) => this.receive(bytes),
     })
   }
 
-  readonly dispatch: SocketRunner['dispatch'] = (input) => this.#socket.dispatch(input)
+  start(): void {
+    this.#socket.start()
+  }
+
+  reconnect(): void {
+    this.#socket.reconnect()
+  }
 
   /** Drops the frames while there is no socket. */
   send(frames: readonly TopicFrame[]): void {
@@ -76,15 +65,14 @@ export class RelaySocket {
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = setTimeout(resolve, TIME_WAIT_MS)
     this.#endTimeWait = resolve
-    this.dispatch({ kind: 'renew' })
+    this.reconnect()
     await promise
     clearTimeout(timer)
   }
 
   /** Returns the error for a caller that has waited too long for the first welcome. */
   unreachableError(): WaypostError {
-    const { cause, edge } = this.#sockets as EdgeSocket
-    return roomErrorOf('unreachable', this.#name, cause, edge.url)
+    return this.#socket.errorOf('unreachable')
   }
 
   close(): void {
@@ -92,11 +80,10 @@ export class RelaySocket {
     this.#socket.close()
   }
 
-  #receive(bytes: Uint8Array, socket: number): void {
+  receive(bytes: Uint8Array): void {
     // A relay refuses only before it closes. If the client never wrote to the socket, workerd 1.20261208.1
     // reports that close ten seconds late. Most subscribers only listen, so the refusal counts as the close.
-    if (this.#socket.isAccepted && bytes[0] === FRAME.refusal)
-      return this.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + (bytes[1] ?? 0) })
+    if (this.#socket.isAccepted && bytes[0] === FRAME.refusal) return this.#socket.refused(bytes[1] ?? 0)
     const frames = decodeFrames(bytes, 'relay')
     if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
     if (frames) this.#listener.received(frames)
@@ -105,6 +92,6 @@ export class RelaySocket {
   #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
     this.#skewMs = wallClockMs() - nowMs()
     this.#endTimeWait?.()
-    this.#socket.accepted(welcome.pass)
+    this.#socket.accepted(TOPIC_PING_MS, welcome.pass)
   }
 }

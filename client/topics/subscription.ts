@@ -55,7 +55,7 @@ export class Subscription implements SharedTopic {
     this.closed = this.#closing.signal
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
     const target = { name, tag: cipher.tag }
-    this.relay = new RelaySocket(host.edges, target, {
+    this.relay = new RelaySocket(host, target, {
       received: (frames) => this.#fromRelay(frames),
       answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       lost: () => {
@@ -86,7 +86,7 @@ export class Subscription implements SharedTopic {
       compressFromBytes: () => this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
-    this.relay.dispatch({ kind: 'start' })
+    this.relay.start()
   }
 
   /** `error` is undefined if the application closed the topic or the client. */
@@ -103,7 +103,6 @@ export class Subscription implements SharedTopic {
   /** The client has switched to another edge. */
   moved(): void {
     this.#runner.dispatch({ kind: 'moved' })
-    this.relay.dispatch({ kind: 'moved' })
   }
 
   open(): Topic {
@@ -167,7 +166,7 @@ export class Subscription implements SharedTopic {
       case 'drop':
         return this.#host.dropped(effect.reason)
       case 'reconnect':
-        return this.relay.dispatch({ kind: 'renew' })
+        return this.relay.reconnect()
     }
   }
 

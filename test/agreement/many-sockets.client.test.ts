@@ -2,7 +2,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import { edgeConnection } from '../../client/agreement/edge-connection.ts'
-import type { SocketRunner } from '../../client/core/edge/socket-runner.ts'
+import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
@@ -21,7 +21,7 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
   timeout: 180_000,
 }, async () => {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
-  const sockets: SocketRunner[] = []
+  const sockets: FeatureSocket[] = []
   onTestFinished(async () => {
     for (const socket of sockets) socket.close()
     await edge.stop()
@@ -30,7 +30,7 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
   const open = async () => {
     const host = hostOf(await openClient(edge.url), 'agreement')
     for (let tab = 0; tab < PEER_SOCKETS_MAX; tab++) {
-      const socket = edgeConnection(host.edges, 'hall', '', {
+      const socket = edgeConnection(host, 'hall', '', {
         received(frame) {
           if ('edge' in frame) Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
           else for (const { length } of frame) seen.bytes += length
@@ -38,7 +38,7 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
         lost: () => seen.lost++,
         ended: () => seen.lost++,
       })
-      socket.dispatch({ kind: 'start' })
+      socket.start()
       sockets.push(socket)
     }
     await expect.poll(() => seen.welcomes, { ...SLOWLY, interval: 10 }).toBe(sockets.length)

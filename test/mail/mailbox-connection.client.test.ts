@@ -37,7 +37,7 @@ class Home {
     const identity = { id, bytes, key, session, sessionSecret, connectionId: toBase64url(session) }
     this.edges = new Edges([new URL(edge.url)], { network, identity, suite, storage: memoryStorage() })
     const tell = (what: string) => void this.told.push(what)
-    const { named } = edgeDirectory(this.edges, () => {})
+    const { named } = edgeDirectory(this.edges)
     this.host = new MailboxConnection(`v1/mailboxes/${id}`, named[0] as EdgeAccess, {
       ready: (stored, prekeysLeft) => tell(`ready ${stored} ${prekeysLeft}`),
       received: (envelopes) => this.envelopes.push(...envelopes),

@@ -21,7 +21,7 @@ it.each([
   ['a room of the application', (waypost: Waypost, name: string) => waypost.join(name)],
   [
     'a hidden room',
-    (waypost: Waypost, name: string) => hostOf(waypost, 'test').joinRoom(`waypost/group/${name}`).wait(),
+    (waypost: Waypost, name: string) => hostOf(waypost, 'test').rooms.join(`waypost/group/${name}`).wait(),
   ],
 ])(
   'features ignore the messages and streams of a peer without their right, if it is linked through %s',

@@ -82,7 +82,7 @@ it('background work: stops asking for tokens that the edge rejects, and resumes 
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [
-      () => host.joinRoom(`waypost/test/${token.mock.calls.length}`).wait(),
+      () => host.rooms.join(`waypost/test/${token.mock.calls.length}`).wait(),
       () => host.fetch('v1/turn', { withPass: true, isBackground: true }),
       () => syncClosedDocuments(OpenDocuments.of(host)),
     ]) {
@@ -98,7 +98,7 @@ it('background work: stops asking for tokens that the edge rejects, and resumes 
   expect(await attempt()).toEqual([0, 0, 0])
   secret = TOKEN_SECRET
   await waypost.join(newRoom())
-  await host.joinRoom('waypost/test/again').wait()
+  await host.rooms.join('waypost/test/again').wait()
   expect((await host.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(200)
 })
 

@@ -28,12 +28,12 @@ async function attacker(name: string, access: Access) {
   const frames: TopicFrame[] = []
   const state = { losses: 0 }
   const socket = new RelaySocket(
-    host.edges,
+    host,
     { name, tag: '' },
     { received: (got) => frames.push(...got), lost: () => state.losses++, ended: () => {} },
   )
   onTestFinished(() => socket.close())
-  socket.dispatch({ kind: 'start' })
+  socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
   const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(
@@ -85,7 +85,7 @@ it('forged message: the relay closes the socket, and passes nothing on', async (
 it('relay socket: reconnects at a refusal, and does not wait for the close', async () => {
   const { socket, frames, state } = await attacker(newRoom(), {})
   const bytes = encode({ kind: 'refusal', code: 'edge-busy', refusedType: 0, retryAfterMs: 0 })
-  socket.dispatch({ kind: 'socketMessage', socket: 1, bytes })
+  socket.receive(bytes)
   expect(state.losses).toBe(1)
   await expect.poll(() => frames.filter(({ kind }) => kind === 'welcome').length).toBeGreaterThan(1)
 })
@@ -112,13 +112,13 @@ it('closed edge: a tag cannot turn an allowed topic into another one', async () 
   const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
   const seen: string[] = []
   const socket = new RelaySocket(
-    host.edges,
+    host,
     // With an empty tag, the object of the topic `acme/chat` has the same name as this one would have.
     { name: 'chat', tag: '/acme' },
     { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
   )
   onTestFinished(() => socket.close())
-  socket.dispatch({ kind: 'start' })
+  socket.start()
   await expect.poll(() => seen[0]).toBeDefined()
   expect(seen).toEqual(['refused'])
 })

@@ -157,8 +157,6 @@ export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly #channels = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
-  /** By message id, the channel that sent it. */
-  readonly #mailed = new Map<string, string>()
   /** Begins at random, so that a late reply to an earlier page answers nothing. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
@@ -221,10 +219,8 @@ export class Channels<From extends Contact> {
     else this.#channel(incoming.channel).receiveStream(incoming, from)
   }
 
-  /** Emits the receipt of a mailed message in its channel. If an earlier page sent the message, all channels emit it. */
-  receiptCame(receipt: MailReceipt): void {
-    const channel = this.#mailed.get(receipt.id)
-    if (receipt.state !== 'delivered') this.#mailed.delete(receipt.id)
+  /** Emits the receipt on the named channel, or on all channels. */
+  emitReceipt(receipt: MailReceipt, channel?: string): void {
     for (const [name, { listeners }] of this.#channels)
       if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
   }
@@ -291,12 +287,10 @@ export class Channels<From extends Contact> {
     checkSize('send', bytes, options)
     const counted = Number(options.reliable !== false && !isReservedChannel(channel))
     this.unsent += counted
-    const via = await this.#owner.send(bytes, options, id).finally(() => {
+    const via = await this.#owner.send(bytes, options, id, channel).finally(() => {
       this.unsent -= counted
     })
-    const receipt = { id: toBase64url(id), via }
-    if (receipt.via === 'mailbox') this.#mailed.set(receipt.id, channel)
-    return receipt
+    return { id: toBase64url(id), via }
   }
 
   async #request(

@@ -20,7 +20,7 @@ export interface ChannelOwner {
   /** Each message begins with it: the room's name, or '' for the client. */
   readonly room: string
   /** Sends to one peer. Without `to`, sends to everyone in the room. Resolves with the way that the message took. */
-  send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array): Promise<Via>
+  send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
   /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
   tabOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
@@ -36,30 +36,6 @@ export interface ChannelOwner {
 /** For private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
 export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
   return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
-}
-
-/**
- * Wraps a `Handling`. The promise resolves to true when a listener has handled the message, and to false if it is refused. A message that
- * only waits for a listener is finished without having been accepted, and that does not count.
- */
-export function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
-  const { promise, resolve } = Promise.withResolvers<boolean>()
-  let isWithListener = false
-  const handling: Handling = {
-    accept() {
-      isWithListener = true
-      inner.accept()
-    },
-    refuse(reason) {
-      resolve(false)
-      inner.refuse(reason)
-    },
-    finish() {
-      if (isWithListener) resolve(true)
-      inner.finish()
-    },
-  }
-  return [handling, promise]
 }
 
 export interface ReceivedMessage {

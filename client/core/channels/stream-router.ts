@@ -6,7 +6,7 @@ import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact } from '../api.ts'
 import { contactOf, type Endpoint, type WaypostStream } from '../base/types.ts'
-import type { ClientFeatures } from '../host/feature-host.ts'
+import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams } from '../streams/link-streams.ts'
@@ -27,7 +27,7 @@ export interface StreamsOwner {
   /** The receivers of streams by label. Streams with other labels are refused. */
   readonly streamHandlers: Map<string, StreamHandler>
   readonly links: Links
-  readonly features: Pick<ClientFeatures, 'shaper'> | undefined
+  readonly features: ClientFeatures | undefined
   readonly channels: Channels<Contact>
   readonly views: ReadonlyMap<string, { receiveStream(from: Endpoint, incoming: IncomingStream): void }>
   dropped(reason: DropReason): void
@@ -74,7 +74,7 @@ export class Streams {
 
   receive(link: PeerLink, message: Uint8Array): void {
     if (link.isClosed) return // It ended while this code was loading.
-    this.#owner.features?.shaper?.moved(link, false, message.length)
+    this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
     this.#of(link).message(message)
   }
 
@@ -122,9 +122,9 @@ export class Streams {
           const { length } = message
           // One lost message would corrupt all streams of the link, so each stream has its own timeout instead.
           await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
-          this.#owner.features?.shaper?.moved(link, true, length)
+          this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
         },
-        turn: (share, bytes) => this.#owner.features?.shaper?.turn(link, share, bytes),
+        turn: (share, bytes) => this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
         isReachable: () => link.isReachable,
         opened: (stream) => {
           if (stream.label === CHANNEL_STREAM) return void this.#receiveForChannel(stream, link)

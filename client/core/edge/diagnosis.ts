@@ -3,7 +3,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SOCKET_PROBE_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
 import type { Edge } from './edge.ts'
-import { openWebSocket } from './web-socket.ts'
+import { closeWebSocket, openWebSocket } from './web-socket.ts'
 
 /** Notes a refusal of the edge, or sets its `tunnel`. `isSilent`: the edge did not say why the socket failed. */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
@@ -42,7 +42,7 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
     const socket = openWebSocket(url)
     socket.onmessage = () => resolve(true)
     socket.onclose = stop
-    return await promise.finally(() => socket.close())
+    return await promise.finally(() => closeWebSocket(socket))
   } catch {
     return false // The page's content policy forbids WebSockets.
   } finally {

@@ -18,7 +18,7 @@ import { loadPersistently } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
-import { openWebSocket } from './web-socket.ts'
+import { closeWebSocket, openWebSocket } from './web-socket.ts'
 
 export type EdgeSocketInput =
   | SocketInput
@@ -31,11 +31,11 @@ export type EdgeSocketEffect =
 export interface EdgeSocketOptions {
   readonly edges: Edges
   /** The only edge to which sockets are opened. Without it: the edge in use. */
-  readonly edge?: Edge
+  readonly edge?: Edge | undefined
   /** Of the edge's address. */
   readonly path: string
   /** Set for sockets that join this room. */
-  readonly room?: string
+  readonly room?: string | undefined
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
@@ -230,7 +230,7 @@ export class EdgeSocket {
 
   /** Ignores all later events of the socket: the machine has given it up. */
   #close(code: number): void {
-    this.#socket?.close(code)
+    if (this.#socket !== undefined) closeWebSocket(this.#socket, code)
     this.#socket = undefined
     this.#isSilent = true
   }

@@ -2,9 +2,19 @@
 // several. A client with one healthy edge has no code for others.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
+import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
 import { Edge, type EdgeClient } from './edge.ts'
 import type { Failover, SocketOutcome } from './failover.ts'
+
+export interface EdgeEvents {
+  /** The client has switched to another edge. */
+  moved(): void
+  /** An edge has failed, and no other one is known to work. */
+  trouble(): void
+  /** A socket has opened or closed. `hadFailed` is true if no edge was known to work before that. */
+  online(isOnline: boolean, hadFailed: boolean): void
+}
 
 export class Edges {
   readonly client: EdgeClient
@@ -17,12 +27,9 @@ export class Edges {
   failover: Failover | undefined
   /** Set if peers named other edges. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
-  moved = () => {}
+  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'trouble', 'online'])
   /** True while no edge is known to work. */
   isTroubled = false
-  /** Called when an edge fails and no other one is known to work. */
-  onTrouble = () => {}
-  onlineChanged = () => {}
   #openSockets = 0
   #loading: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
@@ -59,12 +66,17 @@ export class Edges {
 
   socketChanged(isOpen: boolean): void {
     this.#openSockets += isOpen ? 1 : -1
-    this.onlineChanged()
+    this.events.emit('online', this.isOnline, this.isTroubled)
+  }
+
+  moveTo(edge: Edge): void {
+    this.current = edge
+    this.events.emit('moved')
   }
 
   troubled(): void {
     this.isTroubled = true
-    this.onTrouble()
+    this.events.emit('trouble')
   }
 
   /** `isSilent`: the edge said nothing on the socket, or stopped answering pings. */

@@ -21,6 +21,8 @@ const CLOSE_TIMEOUT_MS = 2_000
 
 const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.('diagnostics_channel')
 const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
+/** The HTTP request that opened each WebSocket. */
+const upgrades = new WeakMap<object, object>()
 const noteSocket = ({ request, socket }: RequestEvent) => void tcpSockets.set(request, socket)
 let isSubscribed = false
 
@@ -35,16 +37,19 @@ export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
   channels.subscribe('undici:request:create', noteRequest)
   try {
     const socket = new WebSocket(url, subprotocols)
-    const close = socket.close.bind(socket)
-    socket.close = (...args) => {
-      // Closing a socket that is still connecting aborts its request.
-      const tcp = socket.readyState === WebSocket.CONNECTING ? undefined : tcpSockets.get(upgrade)
-      close(...args)
-      const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
-      if (tcp !== undefined) (setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
-    }
+    upgrades.set(socket, upgrade)
     return socket
   } finally {
     channels.unsubscribe('undici:request:create', noteRequest)
   }
+}
+
+/** Closes the socket. In Node, also destroys its TCP socket if the other side does not answer the close frame in time. */
+export function closeWebSocket(socket: Pick<WebSocket, 'readyState' | 'close'>, code?: number): void {
+  // Closing a socket that is still connecting aborts its request, which is enough.
+  const tcp =
+    socket.readyState === WebSocket.CONNECTING ? undefined : tcpSockets.get(upgrades.get(socket) ?? {})
+  socket.close(code)
+  const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
+  if (tcp !== undefined) (setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
 }

@@ -2,14 +2,14 @@
 
 import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
-import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import type { On } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { edgeUrl } from '../edge/edge-info.ts'
 import { EdgeSocket, type EdgeSocketInput } from '../edge/edge-socket.ts'
-import type { Edges } from '../edge/edges.ts'
+import type { EdgeEvents, Edges } from '../edge/edges.ts'
+import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
 import {
   mayUseLearntEdges,
   rankReferredEdges,
@@ -21,7 +21,8 @@ export interface EdgeAccess {
   readonly url: URL
   /** Requests a path of this edge, about this network. Rejects if the edge does not answer. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
-  /** Opens sockets to a path of this edge, for a machine that keeps one open. */
+  /** Like `host.createSocket`, but the socket stays with this edge when the client moves to another. */
+  createSocket(options: FeatureSocketOptions): FeatureSocket
   keepSocket(path: string, dispatch: (input: EdgeSocketInput) => void): EdgeSocket
 }
 
@@ -30,13 +31,12 @@ export interface EdgeDirectory {
   readonly named: readonly EdgeAccess[]
   /** Edges that work, the one in use first. */
   readonly working: readonly EdgeAccess[]
-  onMoved(handler: () => void): void
-  /** Opens sockets to a path of the edge in use. The edge admits them as it admits members of this room. */
-  keepRoomSocket(path: string, room: string, dispatch: (input: EdgeSocketInput) => void): EdgeSocket
+  /** Why requests to the edge in use fail right now, if that is known. */
+  readonly problem: Error | undefined
+  /** A new `trouble` listener is called at once if no edge is known to work. */
+  readonly on: On<EdgeEvents>
   /** Called when the application opens something anew: the user may have signed in since `token()` or an edge refused. */
   forgetRefusal(): void
-  /** Returns the subprotocols for such a socket. */
-  joinOffer(pass: string): string[]
   /** Addresses at which other peers can meet this client. */
   readonly own: readonly string[]
   /** Resolves to where the edge sees this client. Empty if the edge does not say. */
@@ -49,13 +49,9 @@ export interface EdgeDirectory {
   referred(): Promise<readonly ReferredEdge[]>
   /** Replaces them. They are used when no other edge answers. */
   learn(edges: readonly ReferredEdge[]): void
-  /** Calls the handler when an edge fails and no other one is known to work. */
-  onTrouble(handler: () => void): void
-  /** Calls the handler when a socket opens or closes. `hadFailed`: no edge was known to work before. */
-  onOnline(handler: (isOnline: boolean, hadFailed: boolean) => void): void
 }
 
-export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): EdgeDirectory {
+export function edgeDirectory(edges: Edges): EdgeDirectory {
   const { network, storage } = edges.client
   let keeping: Promise<unknown> = Promise.resolve()
   const known = new WeakMap<Edge, EdgeAccess>()
@@ -73,14 +69,14 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
     get working() {
       return (edges.failover?.working ?? [edges.current]).map(accessTo)
     },
-    onMoved,
-    keepRoomSocket: (path, room, dispatch) => new EdgeSocket({ edges, path, room, dispatch }),
-    forgetRefusal: () => edges.forgetRefusal(),
-    joinOffer: (pass) => {
-      const { bytes: peer, sessionSecret: session } = edges.client.identity
-      const [hello, metadata] = [new Uint8Array(), new Uint8Array()]
-      return joinSubprotocols({ kind: 'join', version: WIRE_VERSION, peer, session, hello, metadata }, pass)
+    get problem() {
+      return edges.problem
     },
+    on: (event, listener) => {
+      if (event === 'trouble' && edges.isTroubled) (listener as EdgeEvents['trouble'])()
+      return edges.events.add(event, listener)
+    },
+    forgetRefusal: () => edges.forgetRefusal(),
     get own() {
       return ownEdges(edges)
     },
@@ -95,17 +91,6 @@ export function edgeDirectory(edges: Edges, onMoved: EdgeDirectory['onMoved']): 
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
       keeping = keeping.then(() => storeReferredEdges(storage, network, referred))
       learnEdges(edges, rankReferredEdges(referred, network))
-    },
-    onTrouble: (handler) => {
-      edges.onTrouble = handler
-      if (edges.isTroubled) handler()
-    },
-    onOnline: (handler) => {
-      const { onlineChanged } = edges
-      edges.onlineChanged = () => {
-        onlineChanged()
-        handler(edges.isOnline, edges.isTroubled)
-      }
     },
   }
 }
@@ -133,6 +118,7 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
       }
     },
     keepSocket: (path, dispatch) => new EdgeSocket({ edges, edge, path, dispatch }),
+    createSocket: (options) => new FeatureSocket(edges, edge, options),
   }
 }
 

@@ -2,20 +2,21 @@
 
 import type { Share } from '../../../protocol/core/base/shares.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { SendOptions, Via } from '../api.ts'
-import type { Endpoint, FeatureStatus, PeerId, WaypostStream } from '../base/types.ts'
+import type { MailReceipt, SendOptions, Via } from '../api.ts'
+import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { EdgeRequest } from '../edge/edge-fetch.ts'
+import type { FeatureSocket, FeatureSocketOptions } from '../edge/feature-socket.ts'
+import type { Extensions } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Carry, Circuit } from '../link/circuit.ts'
-import type { Handling, PeerLink } from '../link/peer-link.ts'
+import type { Handling } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { Connector } from '../webrtc/direct-path.ts'
-import type { AwayHandler, MessageOutlet } from './away-handler.ts'
 import type { EdgeDirectory } from './edge-directory.ts'
-import type { MediaHandler, RoomOf } from './media-handler.ts'
+import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
   /** This client, with the key that signs what the feature publishes. The key signs no passes and no handshakes. */
@@ -58,26 +59,8 @@ export interface FeatureHost {
   /** Opens a stream to the same feature of a peer. Throws if the peer is unreachable. */
   openStream(to: Endpoint | PeerId, options?: { readonly share?: Share }): WaypostStream
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
-  /** Lets the feature decide when streams may send: those of the application and of all features. */
-  shapeStreams(shaper: StreamShaper): void
-  /** Returns true if a stream to the peer can be opened. */
-  canReach(peer: PeerId): boolean
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
-  /**
-   * Lets the feature deliver the application's messages to peers that no link reaches, and messages from them to the application. Throws if
-   * another feature does.
-   */
-  onAway(handler: AwayHandler): MessageOutlet
-
-  /**
-   * Lets the feature carry the sound and pictures of rooms. Returns a function that finds the application's room of a name. Throws if
-   * another feature does.
-   */
-  onMedia(handler: MediaHandler): RoomOf
-
-  /** Joins a room that the application does not see, unless it joins the same room. */
-  joinRoom(name: string, timeoutMs?: number): HiddenRoom
   /** Resolves when all features of the client are open. */
   readonly allOpen: Promise<unknown>
 
@@ -86,6 +69,21 @@ export interface FeatureHost {
 
   /** Requests a path of the edge, about this network. Only writes carry the pass. Rejects if the edge does not answer. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
+
+  /**
+   * Returns a WebSocket to the edge in use that reconnects by itself. Call its `start()` to connect, and its `close()` when done.
+   *
+   * @example
+   * const socket = host.createSocket({
+   *   path: `v1/polls/${name}`,
+   *   room: name,
+   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
+   *   lost: () => poll.setState('reconnecting'),
+   *   ended: (error) => poll.close(error),
+   * })
+   * socket.start()
+   */
+  createSocket(options: FeatureSocketOptions): FeatureSocket
 
   /** Counts something that a peer sent and the feature did not use. */
   dropped(reason: string): void
@@ -100,10 +98,33 @@ export interface FeatureHost {
   /** Shows what the function returns in `waypost.status()`, under the feature's name. */
   showStatus(read: () => unknown): void
 
+  /** Supplies a part of the core's API. Throws if another feature has supplied the same part. */
+  extend(extensions: Extensions): void
+  /** For the feature that supplies a `messageRouter`. */
+  readonly channels: ChannelControl
+  readonly rooms: RoomControl
   /** For features that use several edges, or decide which the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
   readonly links: LinkControl
+}
+
+export interface ChannelControl {
+  /** Delivers a message for one of the client's own channels that did not arrive over a link. */
+  deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
+  /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
+  emitReceipt(receipt: MailReceipt, channel?: string): void
+  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other tabs of the identity have blocked. */
+  isBlocked(peer: PeerId): Promise<boolean>
+}
+
+export interface RoomControl {
+  /** Joins a room that the application does not see, unless it joins the same room. */
+  join(name: string, timeoutMs?: number): HiddenRoom
+  /** Returns the application's room of this name, if it is in one. */
+  get(name: string): RoomAccess | undefined
+  /** Calls the handler when a member arrives in or departs from any of the application's rooms, or when such a room closes. */
+  onMembersChange(handler: () => void): void
 }
 
 export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'state' | 'wait'>
@@ -132,20 +153,27 @@ export interface LinkControl {
   limit(connections: number): Promise<void>
   /** Makes a link through another peer. Returns undefined if the tab is blocked, or has a path already. */
   openCircuit(tab: Endpoint, carry: Carry): Pick<Circuit, 'receive' | 'close'> | undefined
-  /** When this client last sent an unreliable message. */
-  readonly datagramAtMs: number
-  /** When the application last sent a message in a room. */
-  readonly messageAtMs: number
-  /** True while sound or pictures travel to or from a peer. */
-  readonly hasCall: boolean
+  readonly activity: LinkActivity
   /** Resolves to what an `RTCPeerConnection` needs, with credentials that are good now. */
   rtcConfiguration(): Promise<RTCConfiguration>
   /** Joins a hidden room in which the feature chooses the members to connect to. */
   joinRoom(options: SelectiveRoomOptions): SelectiveRoom
-  /** How many messages links delivered, and gave up, since the client started. */
-  readonly deliveries: { readonly delivered: number; readonly failed: number }
   /** The rooms that this client is in, with its links to their members. */
   readonly rooms: readonly RoomLinks[]
+}
+
+/** A snapshot of how the client uses its links. Times are readings of `nowMs`. */
+export interface LinkActivity {
+  /** When this client last sent an unreliable message. */
+  readonly datagramAtMs: number
+  /** When the application last sent a message in a room. */
+  readonly messageAtMs: number
+  /** True while a feature has latency-sensitive traffic of its own, such as a call. */
+  readonly isRealtime: boolean
+  /** How many messages the links have delivered since the client started. */
+  readonly delivered: number
+  /** How many messages the links have given up on since the client started. */
+  readonly failed: number
 }
 
 export interface LinkView {
@@ -158,13 +186,6 @@ export interface LinkView {
   readonly roundTripMs: number | undefined
   /** True if the application has met the tab, a room links it to all members or keeps its links, or a stream is open. */
   readonly isUsed: boolean
-}
-
-export interface StreamShaper {
-  /** Resolves to the number of bytes that the stream may send now. Returns undefined if it may send all. */
-  turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
-  /** The tab acknowledged bytes of our streams, or sent bytes of its own. */
-  moved(tab: Endpoint, isOurs: boolean, bytes: number): void
 }
 
 export interface RoomLinks {
@@ -181,22 +202,4 @@ export interface RoomLink {
   /** Undefined while the link cannot carry messages. */
   readonly via: Via | undefined
   readonly roundTripMs: number | undefined
-}
-
-export interface ClientFeatures {
-  /** The feature that delivers messages while no link does. */
-  readonly away: AwayHandler | undefined
-  readonly media: MediaHandler | undefined
-  readonly shaper: StreamShaper | undefined
-  readonly status: FeatureStatus
-  hostOf(feature: string): FeatureHost
-  /** Gives a message to the feature that it names. */
-  receive(from: Endpoint, message: Uint8Array): void
-  /** Holds a message of a tab that the application may be about to meet. */
-  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
-  linkChanged(link: PeerLink): void
-  edgeMoved(): void
-  abort(): void
-  /** Resolves when features have saved what they need. */
-  close(): Promise<void>
 }

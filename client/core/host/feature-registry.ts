@@ -10,20 +10,21 @@ import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
-import { isStoredAsBlocked } from '../blocked-peers.ts'
 import { reject } from '../channels/messages.ts'
 import { Streams } from '../channels/stream-router.ts'
 import { clientOf, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
+import { FeatureSocket } from '../edge/feature-socket.ts'
+import type { ClientFeatures, Extensions } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
-import type { AwayHandler, MessageOutlet } from './away-handler.ts'
+import { isStoredAsBlocked } from '../room/blocked-peers.ts'
 import { edgeDirectory } from './edge-directory.ts'
-import type { ClientFeatures, FeatureHost, HiddenRoom, StreamShaper } from './feature-host.ts'
+import type { ChannelControl, FeatureHost, RoomControl } from './feature-host.ts'
 import { linkControl } from './link-control.ts'
-import type { MediaHandler } from './media-handler.ts'
+import { accessOf } from './room-access.ts'
 
 // Holds messages of tabs that only features have met. A link can be faster than the edge, so the
 // sender may see us in a room before we see the sender.
@@ -80,8 +81,9 @@ interface Feature {
 /** Returns what the feature of this name may use of the client. Later calls return the same host. */
 export function hostOf(waypost: object, feature: string): FeatureHost {
   const client = clientOf(waypost)
-  client.features ??= new FeatureRegistry(client)
-  return client.features.hostOf(feature)
+  const registry = client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
+  client.features = registry
+  return registry.hostOf(feature)
 }
 
 /** For features that do not care which tab of a peer is connected. Calls the handler for the first tab and after the last. */
@@ -98,17 +100,17 @@ export function perPeer(
   }
 }
 
-export class FeatureRegistry implements ClientFeatures {
-  away: AwayHandler | undefined
-  media: MediaHandler | undefined
-  shaper: StreamShaper | undefined
+class FeatureRegistry implements ClientFeatures {
+  readonly extensions: Extensions = {}
+  /** For each extension, the name of the feature that supplies it. */
+  readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
   readonly #early: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, Feature>()
   readonly #connected = new Set<PeerLink>()
   readonly #linkHandlers: ((tab: Endpoint) => void)[] = []
-  readonly #moveHandlers: (() => void)[] = []
+  readonly #memberHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
   #failures: FeatureStatus['failures']
@@ -171,29 +173,22 @@ export class FeatureRegistry implements ClientFeatures {
       requireRight: (right) => {
         feature.right = right
       },
-      shapeStreams: (shaper) => {
-        this.shaper = shaper
-      },
-      canReach: (peer) => linkTo(peer) !== undefined,
       isBlocked: (peer) => links.blocked.has(peer),
-      onAway: (handler) => this.#deliverBy(handler),
-      onMedia: (handler) => {
-        if (this.media !== undefined) throw new RangeError('onMedia: another feature makes calls already')
-        this.media = handler
-        return (room) => client.views.get(room)
-      },
-      joinRoom: (name, timeoutMs) => joinHidden(client, name, timeoutMs),
       get allOpen() {
         return client.loadFeatures()
       },
       storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
       fetch: (path, init) => fetchFromEdge(parts.edges.current, path, init),
+      createSocket: (options) => new FeatureSocket(parts.edges, undefined, options),
       dropped: client.dropped,
       reportFailure: (activity) => (error) => this.#countFailure(`${name}: ${activity}`, error),
       showStatus: (read) => {
         feature.readStatus = read
       },
-      edges: edgeDirectory(parts.edges, (handler) => void this.#moveHandlers.push(handler)),
+      extend: (extensions) => this.#extend(name, extensions),
+      channels: channelControl(client),
+      rooms: roomControl(client, (handler) => void this.#memberHandlers.push(handler)),
+      edges: edgeDirectory(parts.edges),
       links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
     }
   }
@@ -215,15 +210,14 @@ export class FeatureRegistry implements ClientFeatures {
     this.#failures = { ...this.#failures, [activity]: { count, last: String(error) } }
   }
 
-  #deliverBy(handler: AwayHandler): MessageOutlet {
-    if (this.away !== undefined) throw new RangeError('onAway: another feature delivers messages already')
-    this.away = handler
-    const client = this.#client
-    return {
-      deliver: ({ from, data, via }) => client.receiveMail({ id: from, connectionId: from }, data, via),
-      isBlocked: (peer) => isStoredAsBlocked(client, peer),
-      report: (receipt) => client.channels.receiptCame(receipt),
+  #extend(feature: string, extensions: Extensions): void {
+    for (const part of Object.keys(extensions)) {
+      const supplier = this.#suppliers.get(part) ?? feature
+      if (supplier !== feature)
+        throw new RangeError(`extend: the feature '${supplier}' already supplies ${part}`)
+      this.#suppliers.set(part, feature)
     }
+    Object.assign(this.extensions, extensions)
   }
 
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
@@ -258,8 +252,8 @@ export class FeatureRegistry implements ClientFeatures {
     return Object.fromEntries(all.filter(([, status]) => status !== undefined)) as FeatureStatus
   }
 
-  edgeMoved(): void {
-    for (const handler of this.#moveHandlers) handler()
+  membersChanged(): void {
+    for (const handler of this.#memberHandlers) handler()
   }
 
   abort(): void {
@@ -272,10 +266,27 @@ export class FeatureRegistry implements ClientFeatures {
   }
 }
 
-function joinHidden(client: WaypostClient, name: string, timeoutMs?: number): HiddenRoom {
-  const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
-  room.start()
-  return room
+function channelControl(client: WaypostClient): ChannelControl {
+  return {
+    deliver: (id, data, via, handling) => client.receiveRouted({ id, connectionId: id }, data, via, handling),
+    emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),
+    isBlocked: (peer) => isStoredAsBlocked(client, peer),
+  }
+}
+
+function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMembersChange']): RoomControl {
+  return {
+    join: (name, timeoutMs) => {
+      const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
+      room.start()
+      return room
+    },
+    get: (name) => {
+      const view = client.views.get(name)
+      return view && accessOf(view.api, 'get')
+    },
+    onMembersChange,
+  }
 }
 
 /** Features use only direct paths to a tab that the application has not met, so that they cost the edge nothing. */

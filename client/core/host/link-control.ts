@@ -57,20 +57,18 @@ export function linkControl(
         return undefined
       return new Circuit(tab, carry, parts, links)
     },
-    get datagramAtMs() {
-      return Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs))
-    },
-    get messageAtMs() {
-      return links.messageAtMs
-    },
-    get hasCall() {
-      return client.features?.media?.hasCall() === true
+    get activity() {
+      return {
+        ...links.counts,
+        datagramAtMs: Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)),
+        messageAtMs: links.messageAtMs,
+        isRealtime: client.features?.extensions.hasRealtimeTraffic?.() === true,
+      }
     },
     // If the download fails, a call must not reveal the address of a client with `relayOnly`.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     joinRoom: (options) => new SelectiveRoom(options, client),
-    deliveries: links.counts,
     get rooms() {
       const joined = [...client.rooms.values()].filter(
         ({ connection }) => connection.machine.address !== undefined,

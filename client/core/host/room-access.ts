@@ -1,31 +1,48 @@
-// For features that are functions of a room, not of a client: finds the room's client and its members.
+// A feature's view of one of the application's rooms.
 
-import type { Room, Waypost } from '../api.ts'
+import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
+import type { Listeners } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
 import { clientOf } from '../client.ts'
 
 export interface RoomAccess {
+  readonly name: string
   readonly waypost: Waypost
-  /** The other members now, with their rights. Empty after the room has closed. */
-  readonly tabs: readonly Endpoint[]
+  /** The other members right now, with their rights. Empty after the room has closed. */
+  readonly members: readonly Endpoint[]
   readonly password: string | undefined
   /** Throws `not-allowed` if this user lacks the right `send` in the room. */
   requireSend(): void
+  /** Hides the members for which `isExcluded` is true, now and when they arrive. Call it again when its answers change. */
+  exclude(isExcluded: (member: Endpoint) => boolean): void
+  /** Lets the feature emit a room event from a member, once the application has seen that member join. Does nothing if it may not send. */
+  emitFrom(member: Endpoint, emit: (listeners: Listeners<RoomEvents<Fields>>, from: Peer) => void): void
 }
 
-/** `caller` names the feature's function in the error. */
+/**
+ * Returns access to a room that the application passed to a feature. `caller` names the feature's function in the error for a wrong argument.
+ *
+ * @example
+ * const { waypost, members } = accessOf(room, 'openPoll')
+ * for (const member of members) void hostOf(waypost, 'poll').send(member, question)
+ */
 export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): RoomAccess {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string')
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   const client = clientOf(room)
+  const { name } = room
+  // After the room has closed, its name may belong to a later join.
+  const view = () => (client.views.get(name)?.api === room ? client.views.get(name) : undefined)
   return {
+    name,
     waypost: client.api,
-    password: client.rooms.get(room.name)?.password,
-    requireSend: () =>
-      client.rooms.get(room.name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
-    get tabs() {
-      const view = client.views.get(room.name)
-      return view?.api === room ? view.everyone : []
+    get members() {
+      return view()?.everyone ?? []
     },
+    password: client.rooms.get(name)?.password,
+    requireSend: () =>
+      client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),
+    exclude: (isExcluded) => view()?.refilter(isExcluded),
+    emitFrom: (member, emit) => view()?.emitFrom(member, emit),
   }
 }

@@ -31,7 +31,7 @@ import {
   reject,
 } from '../channels/messages.ts'
 import type { IncomingStream } from '../channels/transfers.ts'
-import type { ClientFeatures } from '../host/feature-host.ts'
+import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
@@ -195,7 +195,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       addMedia: (stream, options = {}) => {
         checkOptions('addMedia', options, ['to'])
         const { to } = options
-        const sharing = this.#client.loadFeatures().then((all) => all?.media?.share(this, stream, to))
+        const sharing = this.#client
+          .loadFeatures()
+          .then((all) => all?.extensions.addMedia?.(this.api as Room, stream, to))
         return () => void sharing.then((end) => end?.())
       },
       on: (event, listener) => {
@@ -219,7 +221,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#dispatch({ kind: 'arrived', member, reach: reachOf(tab) })
     this.linkChanged(member)
     this.#readRoster(tab)
-    this.#client.features?.media?.membersChanged()
+    this.#client.features?.membersChanged()
   }
 
   departed(tab: KnownMember, departure: Departure): void {
@@ -227,7 +229,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.delivery.removed(tab.connectionId, departure === 'left')
     this.#channels.tabLeft(tab)
     this.#dispatch({ kind: 'departed', member: tab.connectionId, hasLeft: departure === 'left' })
-    this.#client.features?.media?.membersChanged()
+    this.#client.features?.membersChanged()
   }
 
   reachChanged(tab: KnownMember): void {
@@ -419,9 +421,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#admitContent(from, (peer) => this.#channels.receiveStream(incoming, peer), refuse)
   }
 
-  receiveMedia(from: Endpoint, stream: MediaStream, ended: Promise<void>): void {
-    const emit = (peer: Peer<Presence>) => this.#listeners.emit('media', stream, { from: peer, ended })
-    this.#admitContent(from, emit, () => this.dropped('not-allowed'))
+  /** See `RoomAccess.emitFrom`. */
+  emitFrom(
+    from: Endpoint,
+    emit: (listeners: Listeners<RoomEvents<Presence>>, from: Peer<Presence>) => void,
+  ): void {
+    this.#admitContent(
+      from,
+      (peer) => emit(this.#listeners, peer),
+      () => this.dropped('not-allowed'),
+    )
   }
 
   #admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
@@ -576,7 +585,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.delivery.stopReceiving()
     void this.#roster?.then((roster) => roster?.close())
     this.#channels.close(error)
-    this.#client.features?.media?.membersChanged()
+    this.#client.features?.membersChanged()
   }
 
   #closedError(): WaypostError {

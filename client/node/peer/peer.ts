@@ -108,7 +108,7 @@ function hopDuty(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (l
 function downloadRoom(waypost: Waypost): Duty {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
-    const room = hostOf(waypost, 'peer').joinRoom(name)
+    const room = hostOf(waypost, 'peer').rooms.join(name)
     await room.wait()
     await openDht(waypost).announce({ rooms: [name], mailbox: true })
     return { isOver: () => room.state === 'closed', stop: () => room.leave() }

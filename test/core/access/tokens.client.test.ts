@@ -200,7 +200,7 @@ it('expired token: is replaced on the open socket, and a member without a new on
 
 it('removed member: cannot write to the application through a room of the DHT', async () => {
   const [ada, eve] = [await openClient(edge.url, withAccess({})), await openClient(edge.url, withAccess({}))]
-  for (const client of [ada, eve]) await hostOf(client, 'test').joinRoom('waypost/test').wait()
+  for (const client of [ada, eve]) await hostOf(client, 'test').rooms.join('waypost/test').wait()
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
   const room = await ada.join(newRoom())

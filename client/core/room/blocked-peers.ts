@@ -1,10 +1,10 @@
 // Peers that the application blocked. An identity that is kept on this device remembers them.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { Fields } from './api.ts'
-import type { ClientParts } from './client-parts.ts'
-import type { Links } from './link/links.ts'
-import type { RoomView } from './room/room-view.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { Fields } from '../api.ts'
+import type { ClientParts } from '../client-parts.ts'
+import type { Links } from '../link/links.ts'
+import type { RoomView } from './room-view.ts'
 
 /** Keys of the storage: this, and the id of a blocked peer. */
 const BLOCKED = 'blocked/'

@@ -1,0 +1,192 @@
+// A WebSocket to the edge that stays open for a feature. The feature reads and writes the frames. This class does everything else: it gets
+// passes, pings, reconnects with backoff, and follows changes of the network and of the edge in use.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
+import {
+  ReconnectingSocket,
+  type SocketEnd,
+  type SocketState,
+} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import { CLOSE_CODE_BASE, KEEP_ALIVE_PONG, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import { nowMs } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import { watchNetwork } from '../base/page-events.ts'
+import type { Edge } from './edge.ts'
+import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
+import type { Edges } from './edges.ts'
+import { roomErrorOf } from './socket-error.ts'
+
+export interface FeatureSocketOptions {
+  /** Relative to the edge's URL, such as `v1/topics/news`. */
+  readonly path: string
+  /** The edge admits the socket as it would admit a member of this room, with the same token. */
+  readonly room?: string
+  /** Returns the subprotocols for an attempt to connect. The default is those with which a client joins a room. */
+  subprotocols?(pass: string): string[]
+  /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
+  received(bytes: Uint8Array): void
+  /** The edge answered the ping that we sent at this time, so everything that it wrote before then has arrived. */
+  answered?(pingedAtMs: number): void
+  /** The pass expires soon. A feature whose protocol can ask for a new one does so here, and then calls `passRenewed`. */
+  passWanted?(): void
+  /** The connection was lost, or an attempt failed. The socket tries again by itself. */
+  lost(): void
+  /** The edge has refused the socket for good, and the socket has closed itself. */
+  ended(error: WaypostError, reason: SocketEnd): void
+}
+
+type Input =
+  | EdgeSocketInput
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'reconnect' }
+  | { readonly kind: 'sent'; readonly bytes: number }
+
+/** 64 kbit/s. A ping queues behind a large message, so the early ping waits until such a connection would have sent it. */
+const SLOW_UPLOAD_BYTES_PER_MS = 8
+
+export class FeatureSocket {
+  readonly #options: FeatureSocketOptions
+  readonly #socket: EdgeSocket
+  readonly #connection: ReconnectingSocket
+  readonly #runner: MachineRunner<Input, never>
+  readonly #stopWatching: (() => void)[]
+  /** When each unanswered ping on the current connection was sent. */
+  #pingsAtMs: number[] = []
+
+  /** Without `edge`, the socket follows the edge in use. */
+  constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
+    const { path, room, subprotocols = (pass) => joinOffer(edges, pass) } = options
+    const dispatch = (input: Input) => this.#runner.dispatch(input)
+    const socket = new EdgeSocket({ edges, edge, path, room, dispatch })
+    const connection = new ReconnectingSocket(Math.random, NEVER, {
+      do: (effect) => {
+        if (effect.kind === 'sendText') this.#pingsAtMs.push(nowMs())
+        socket.perform(effect)
+      },
+      connect: (number, pass) => {
+        this.#pingsAtMs = []
+        socket.open(number, subprotocols(pass))
+      },
+      wantPass: () => options.passWanted?.(),
+      interrupted: () => {
+        socket.changed(false)
+        options.lost()
+      },
+      ended: (reason) => {
+        const error = this.errorOf(reason)
+        this.close()
+        options.ended(error, reason)
+      },
+    })
+    const machine = {
+      receive: (input: Input, atMs: number) => {
+        this.#receive(input, atMs)
+        return []
+      },
+      get wakeAtMs() {
+        return connection.wakeAtMs === NEVER ? undefined : connection.wakeAtMs
+      },
+    }
+    this.#options = options
+    this.#socket = socket
+    this.#connection = connection
+    this.#runner = new MachineRunner<Input, never>(machine, () => {})
+    this.#stopWatching = [watchNetwork(() => dispatch({ kind: 'networkChanged' }))]
+    if (edge === undefined)
+      this.#stopWatching.push(edges.events.add('moved', () => dispatch({ kind: 'moved' })))
+  }
+
+  get state(): SocketState {
+    return this.#connection.state
+  }
+
+  get isAccepted(): boolean {
+    return this.state === 'joined'
+  }
+
+  /** The best explanation of why the socket is not connected. */
+  get cause(): unknown {
+    return this.#socket.cause
+  }
+
+  /** Returns the error for an application. Use `unreachable` when a caller has waited too long for the socket. */
+  errorOf(reason: SocketEnd): WaypostError {
+    const { room, path } = this.#options
+    return roomErrorOf(
+      reason,
+      room ?? path.slice(path.lastIndexOf('/') + 1),
+      this.cause,
+      this.#socket.edge.url,
+    )
+  }
+
+  /** Begins to connect. Later calls do nothing. */
+  start(): void {
+    this.#runner.dispatch({ kind: 'start' })
+  }
+
+  /** Marks the connection as working, and pings it at this interval from now on. `pass` is a new pass, if the edge's welcome has one. */
+  accepted(pingMs: number, pass = ''): void {
+    if (this.state !== 'connecting') return
+    this.#connection.joined(pingMs, nowMs())
+    this.#socket.changed(true)
+    if (pass !== '') this.passRenewed(pass)
+  }
+
+  passRenewed(pass: string): void {
+    this.#socket.renewed(pass)
+  }
+
+  /** Treats a refusal frame with this code as the close that will follow it. */
+  refused(code: number): void {
+    const { socket } = this.#connection
+    if (socket !== undefined)
+      this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
+  }
+
+  /** Replaces a working connection with a new one. */
+  reconnect(): void {
+    this.#runner.dispatch({ kind: 'reconnect' })
+  }
+
+  /** Drops the message unless the socket is accepted. If the edge then stays silent, an early ping finds out whether the socket is dead. */
+  send(message: Uint8Array): void {
+    const { socket } = this.#connection
+    if (socket === undefined) return
+    this.#socket.perform({ kind: 'sendMessage', socket, message })
+    this.#runner.dispatch({ kind: 'sent', bytes: message.length })
+  }
+
+  close(): void {
+    for (const stop of this.#stopWatching.splice(0)) stop()
+    this.#runner.stop()
+    this.#connection.close()
+    this.#socket.stop()
+  }
+
+  #receive(input: Input, atMs: number): void {
+    const connection = this.#connection
+    if (input.kind === 'wake') return connection.wake(atMs)
+    if (input.kind === 'reconnect') return this.isAccepted ? connection.renew(atMs) : undefined
+    if (input.kind === 'sent')
+      return this.isAccepted
+        ? connection.sent(atMs + Math.floor(input.bytes / SLOW_UPLOAD_BYTES_PER_MS))
+        : undefined
+    if (input.kind === 'socketText' && input.text === KEEP_ALIVE_PONG && input.socket === connection.socket) {
+      const pingedAtMs = this.#pingsAtMs.shift()
+      if (pingedAtMs !== undefined) this.#options.answered?.(pingedAtMs)
+    }
+    if (input.kind !== 'socketMessage') return connection.receive(input, atMs)
+    if (connection.hears(input.socket)) this.#options.received(input.bytes)
+  }
+}
+
+function joinOffer({ client }: Edges, pass: string): string[] {
+  const { bytes: peer, sessionSecret: session } = client.identity
+  return joinSubprotocols(
+    { kind: 'join', version: WIRE_VERSION, peer, session, hello: NO_BYTES, metadata: NO_BYTES },
+    pass,
+  )
+}

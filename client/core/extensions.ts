@@ -1,0 +1,80 @@
+// The points at which the core calls into features. The core declares a few things in its public API that it does not implement itself,
+// such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
+
+import type { Share } from '../../protocol/core/base/shares.ts'
+import type { MailOptions, Room, To, Via } from './api.ts'
+import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
+import type { Handling, PeerLink } from './link/peer-link.ts'
+
+/** Only one feature of a client may supply each of these. */
+export interface Extensions {
+  /** Takes over the reliable messages of the client's own channels, which otherwise travel only over links. */
+  readonly messageRouter?: MessageRouter
+  /** Decides when streams may send: those of the application and those of all features. */
+  readonly streamShaper?: StreamShaper
+  /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
+  addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
+  /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */
+  hasRealtimeTraffic?(): boolean
+}
+
+export interface MessageRouter {
+  /** Number of undelivered messages that no call of `send()` is waiting for. `status().unsent` includes it. */
+  readonly unsent: number
+  /** Sends a message that is addressed to a peer, and not to one of its endpoints. The application's `send()` settles with the result. */
+  send(message: RoutedMessage): Promise<Via>
+  /** Inspects a message that arrived over a link. The router either calls `deliver`, or settles the message's `handling` itself. */
+  receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
+  /** The peer has left, so its link will deliver nothing for now. */
+  peerLeft(peer: PeerId): void
+}
+
+export interface RoutedMessage {
+  readonly to: PeerId
+  readonly channel: string
+  /** The message has the same id on every route, so that the receiver can drop duplicates. */
+  readonly id: Uint8Array
+  readonly data: Uint8Array
+  readonly options: MailOptions
+  /** Undefined if no link leads to the peer. */
+  readonly link: MessageLink | undefined
+}
+
+/** Leads to the peer's newest endpoint, which can change while the router holds the message. */
+export interface MessageLink {
+  /** Returns the connection id of that endpoint. */
+  tab(): string | undefined
+  /** Sends the message over the link. Settles when the link has delivered it or given up. */
+  send(timeoutMs: number): Promise<Via>
+}
+
+export interface LinkedMessage {
+  readonly from: PeerId
+  readonly id: Uint8Array
+  readonly data: Uint8Array
+  readonly via: Via
+  readonly handling: Handling
+}
+
+export interface StreamShaper {
+  /** Resolves to the number of bytes that the stream may send now. Returns undefined if it may send all of them at once. */
+  turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
+  /** The endpoint has acknowledged bytes of our streams (`isOurs`), or has sent bytes of its own. */
+  moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void
+}
+
+/** All features of one client, as the core sees them. host/feature-registry.ts implements it. */
+export interface ClientFeatures {
+  readonly extensions: Extensions
+  readonly status: FeatureStatus
+  /** Passes a message to the feature that it names. */
+  receive(from: Endpoint, message: Uint8Array): void
+  /** Holds a message from an endpoint that may be about to appear in one of the application's rooms. */
+  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
+  linkChanged(link: PeerLink): void
+  membersChanged(): void
+  /** The client has begun to close. */
+  abort(): void
+  /** Resolves when all features have saved their state. */
+  close(): Promise<void>
+}
