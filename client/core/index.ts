@@ -66,7 +66,7 @@ export { whenHandled } from './channels/messages.ts'
 
 // Cryptography, proof of work, and the URLs of edges.
 export { edgeUrl } from './edge/edge-info.ts'
-export { makeProofOfWork, solve } from './edge/proof-of-work.ts'
+export { solve, solveChallenge } from './edge/proof-of-work.ts'
 export { openSuite } from './identity/identity.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.
