@@ -7,9 +7,9 @@ import { concat } from '../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { peerIdText } from '../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../protocol/dht/crypto/provider-list.ts'
-import { encodeValue } from '../protocol/dht/records/value.ts'
-import { SHARD_CALL_REQUESTS_MAX } from '../protocol/dht/shard/limits.ts'
-import { ROOTS, rootOf, shardObjectName } from '../protocol/dht/shard-name.ts'
+import { ROOTS, rootOf, shardObjectName } from '../protocol/dht/key-space.ts'
+import { encodeValue } from '../protocol/dht/records/record.ts'
+import { SHARD_CALL_REQUESTS_MAX } from '../protocol/dht/shard/machine.ts'
 import { SHA2_256 } from '../protocol/dht/types.ts'
 import { passFor } from '../test/support/passes.ts'
 import { Http } from './http.ts'
@@ -96,8 +96,8 @@ class OurTable implements Table {
   /** Writes to the shards directly, because filling is not measured. No root shard has split. */
   fill(entries: readonly Entry[]): Act[] {
     const byRoot = Map.groupBy(entries, ({ key }) => rootOf(key))
-    return [...byRoot].flatMap(([root, there]) =>
-      inLots(there, FILL_VALUES).map((lot) => async () => {
+    return [...byRoot].flatMap(([root, existing]) =>
+      inLots(existing, FILL_VALUES).map((lot) => async () => {
         const records = lot.map(({ key, value }) => [key, recordOf(value)] as const)
         const name = encodeURIComponent(shardObjectName('default', root))
         const path = `/?of=SHARDS&name=${name}&bytes=${records[0]?.[1].length}`

@@ -1,4 +1,5 @@
-// `waypost/node`: the client in Node, with direct links, identities in files, and ways to find peers without the edge.
+// The entry point of `waypost/node`, which adds direct links, file-based identities and peer discovery without the edge to the
+// client.
 
 export { identitiesIn } from './core/identity/identity-manager.ts'
 export type {

@@ -1,7 +1,7 @@
 // Lets benchmarks inspect and fill the objects of a server, on a port of its own. So the Worker under test needs no
 // route for it. GET returns the `probe()` of an object. POST writes unverified values to a shard of the DHT.
 
-import { KEY_BYTES } from '../../protocol/dht/shard-name.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest, StoredRecord, Verified } from '../../protocol/dht/types.ts'
 
 interface Probed {

@@ -1,5 +1,5 @@
-// Serves blocks that are stored here to peers. A peer needs nothing but the hash of a block. For a slow peer, one block at a time is in
-// memory.
+// Serves locally stored blocks to any peer that knows their hash. Each stream holds only one block in memory at a time,
+// however slowly the peer reads.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -8,9 +8,16 @@ import {
   encodeMissing,
   WantReader,
 } from '../../protocol/dht/block-exchange/frames.ts'
-import { SERVED_MAX, SERVED_OF_PEER_MAX } from '../../protocol/dht/content-limits.ts'
 import type { DhtDrop } from '../../protocol/dht/types.ts'
 import type { WaypostStream } from '../core/index.ts'
+
+/**
+ * Limits on incoming block streams, per peer and in total. A peer opens one stream per download, and its earlier streams may
+ * still be open. A stream that exceeds the per-peer limit is reset. When the total is reached, the least recently used idle
+ * stream is reset, or the new stream if none is idle.
+ */
+export const STREAMS_PER_PEER_MAX = 8
+export const STREAMS_MAX = 64
 
 interface Client {
   readonly peer: PeerId
@@ -20,7 +27,7 @@ interface Client {
 export class BlockServer {
   readonly #find: (name: BlockName) => Promise<Uint8Array | undefined>
   readonly #dropped: (reason: DhtDrop) => void
-  /** The least recently used first. */
+  /** Open streams, ordered from least to most recently used. */
   readonly #streams = new Map<WaypostStream, Client>()
 
   constructor(
@@ -33,7 +40,7 @@ export class BlockServer {
 
   take(stream: WaypostStream): void {
     const ofPeer = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer).length
-    if (ofPeer >= SERVED_OF_PEER_MAX || !this.#makesRoom()) {
+    if (ofPeer >= STREAMS_PER_PEER_MAX || !this.#makeRoom()) {
       this.#dropped('rate-limited')
       return stream.reset()
     }
@@ -44,9 +51,12 @@ export class BlockServer {
       .finally(() => this.#streams.delete(stream))
   }
 
-  /** Resets the least recently used idle stream if there are too many. Returns false if none is idle. */
-  #makesRoom(): boolean {
-    if (this.#streams.size < SERVED_MAX) return true
+  /**
+   * Makes room for a new stream, resetting the least recently used idle one if necessary. Returns false if all streams are
+   * busy.
+   */
+  #makeRoom(): boolean {
+    if (this.#streams.size < STREAMS_MAX) return true
     for (const [stream, { isIdle }] of this.#streams) {
       if (!isIdle) continue
       this.#streams.delete(stream)

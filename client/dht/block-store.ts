@@ -1,26 +1,44 @@
-// Stores the blocks of content that this client provides. Each content has a record that lists its blocks. A block is deleted with the last
-// content that lists it.
+// Stores the blocks of the content that this client provides. Each content item has a manifest that lists its blocks. Blocks
+// are shared between items, and a block is deleted together with the last item that refers to it.
 //
 //   content  1 version ‖ 1 complete (0 while blocks are written) ‖ 8 until ms ‖ 33 root block ‖ 1 codec ‖ (33 block ‖ 4 length) each
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
-import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { type BlockName, blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import {
-  KEPT_BLOCKS_MAX,
-  KEPT_BYTES_MAX,
-  KEPT_COMMIT_BYTES,
-  KEPT_CONTENTS_MAX,
-} from '../../protocol/dht/content-limits.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type { HashCode } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
 import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
-const VERSION = 1
-const DIGEST_BYTES = 32
+/**
+ * Total size of the content that a client stores and provides. It is well within what browsers allow without prompting the
+ * user.
+ */
+export const STORED_BYTES_MAX = 64 * MIB
+
+/** Blocks are written to storage in batches of this size, which is sixteen of our own blocks. */
+export const COMMIT_BYTES = 4 * MIB
+
+/** Maximum number of stored blocks and content items, because the index of both is held in memory. */
+const STORED_BLOCKS_MAX = 8 * 1_024
+const STORED_CONTENTS_MAX = 1_024
+
+const BLOCK_NAME = t.record({ code: t.u8 as t.Codec<HashCode>, digest: t.bytes(KEY_BYTES) })
+const MANIFEST = t.prefixed(
+  1,
+  t.record({
+    isComplete: t.flag,
+    untilMs: t.u64,
+    root: BLOCK_NAME,
+    codec: t.u8,
+    blocks: t.list(t.record({ name: BLOCK_NAME, length: t.u32 })),
+  }),
+)
 
 interface Listed {
   readonly name: BlockName
@@ -36,11 +54,11 @@ export interface StoredContent {
 type Changes = Map<string, Uint8Array | undefined>
 
 export class BlockStore {
-  bytesMax = KEPT_BYTES_MAX
+  bytesMax = STORED_BYTES_MAX
   readonly #storage: Storage
   readonly #nowMs: () => number
   readonly #contents = new Map<string, StoredContent>()
-  /** By block: how many contents list it. */
+  /** Reference count of each block. */
   readonly #uses = new Map<string, number>()
   #bytes = 0
 
@@ -51,7 +69,7 @@ export class BlockStore {
 
   static async open(storage: Storage, nowMs: () => number = Date.now): Promise<BlockStore> {
     const kept = new BlockStore(storage, nowMs)
-    await kept.#inTurn(async () => {})
+    await kept.#withLock(async () => {})
     return kept
   }
 
@@ -72,9 +90,9 @@ export class BlockStore {
     return this.#uses.has(text) ? this.#storage.get(blockName(text)) : Promise.resolve(undefined)
   }
 
-  /** Stores the content until this time, or longer if it is stored already. Rejects with `too-large` before it writes anything. */
+  /** Stores the content until at least `untilMs`. If it does not fit, rejects with `too-large` before writing anything. */
   keep(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#withLock(async () => {
       signal.throwIfAborted()
       const known = this.#contents.get(tree.root.cid.toString())
       if (known !== undefined) return this.#prolong(known, Math.max(known.untilMs, untilMs))
@@ -99,7 +117,7 @@ export class BlockStore {
   }
 
   forget(root: ContentAddress): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#withLock(async () => {
       const content = this.#contents.get(root.cid.toString())
       if (content !== undefined) await this.#forget(content)
     })
@@ -112,7 +130,7 @@ export class BlockStore {
       signal.throwIfAborted()
       changes.set(blockName(text), block.bytes)
       bytes += block.bytes.length
-      if (bytes < KEPT_COMMIT_BYTES) continue
+      if (bytes < COMMIT_BYTES) continue
       await this.#storage.commit(changes)
       changes = new Map()
       bytes = 0
@@ -154,14 +172,14 @@ export class BlockStore {
 
   #checkRoom(fresh: readonly Block[]): void {
     if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) throw storeFullError(this)
-    if (this.#uses.size + fresh.length > KEPT_BLOCKS_MAX || this.#contents.size >= KEPT_CONTENTS_MAX)
+    if (this.#uses.size + fresh.length > STORED_BLOCKS_MAX || this.#contents.size >= STORED_CONTENTS_MAX)
       throw tooLarge(
-        `at most ${KEPT_CONTENTS_MAX} contents of ${KEPT_BLOCKS_MAX} blocks can be stored; delete some with forget()`,
+        `at most ${STORED_CONTENTS_MAX} content items with ${STORED_BLOCKS_MAX} blocks in total can be stored; delete some with forget()`,
       )
   }
 
-  /** Makes one change at a time in all tabs of the identity. Each change sees what other tabs stored before. */
-  async #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  /** Runs `work` under a lock that all browser tabs of this identity share, after reloading what the other tabs have stored. */
+  async #withLock<T>(work: () => Promise<T>): Promise<T> {
     const release = await this.#storage.lock('contents')
     try {
       await this.#load()
@@ -171,7 +189,7 @@ export class BlockStore {
     }
   }
 
-  /** Deletes expired contents, and those whose tab ended while it wrote them. */
+  /** Rebuilds the index, deleting content that has expired or whose write was interrupted. */
   async #load(): Promise<void> {
     this.#contents.clear()
     this.#uses.clear()
@@ -196,40 +214,30 @@ const contentName = (root: string) => CONTENT + root
 const blockName = (text: string) => `block/${text}`
 
 function pack({ root, untilMs, blocks }: StoredContent, isComplete: boolean): Uint8Array {
-  const to = new Writer(64 + blocks.length * 40)
-    .u8(VERSION)
-    .u8(isComplete ? 1 : 0)
-    .u64(Math.floor(untilMs))
-  writeName(to, root.block).u8(root.codec)
-  for (const { name, length } of blocks) writeName(to, name).u32(length)
-  return to.done()
+  return t.encode(MANIFEST, {
+    isComplete,
+    untilMs: Math.floor(untilMs),
+    root: root.block,
+    codec: root.codec,
+    blocks,
+  })
 }
 
-/** Returns undefined for a record of another version. It stays as it is. */
+/** Returns undefined for a manifest in an unknown format, which is then left untouched. */
 function unpack(
   bytes: Uint8Array,
 ): { readonly content: StoredContent; readonly isComplete: boolean } | undefined {
-  try {
-    const from = new Reader(bytes)
-    if (from.u8() !== VERSION) return undefined
-    const [isComplete, untilMs, name, codec] = [from.u8() === 1, from.u64(), readName(from), from.u8()]
-    const root = tryAddress(CID.createV1(codec, create(name.code, name.digest)))
-    if (root === undefined) return undefined
-    const blocks: Listed[] = []
-    while (from.remaining > 0) blocks.push({ name: readName(from), length: from.u32() })
-    return { content: { root, untilMs, blocks }, isComplete }
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
-  }
-}
-
-function writeName(to: Writer, { code, digest }: BlockName): Writer {
-  return to.u8(code).bytes(digest)
-}
-
-function readName(from: Reader): BlockName {
-  return { code: from.u8() as HashCode, digest: from.bytes(DIGEST_BYTES).slice() }
+  const manifest = t.tryDecode(MANIFEST, bytes)
+  if (manifest === undefined) return undefined
+  const {
+    isComplete,
+    untilMs,
+    root: { code, digest },
+    codec,
+    blocks,
+  } = manifest
+  const root = tryAddress(CID.createV1(codec, create(code, digest)))
+  return root && { content: { root, untilMs, blocks }, isComplete }
 }
 
 export function storeFullError({ bytesMax }: BlockStore): WaypostError {

@@ -1,13 +1,14 @@
-// CIDs from applications, and the blocks that they name. A CID also says what is in the block; the name of the block does not.
+// Parses the CIDs that applications pass in. A CID consists of a hash, which names a block, and a codec, which says how to
+// interpret the block.
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
 import { type BlockName, isHashCode } from '../../protocol/dht/block-exchange/frames.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 
 export const RAW = 0x55
 export const DAG_PB = 0x70
-const DIGEST_BYTES = 32
 
 /** A CID whose hash the DHT can look up. */
 export interface ContentAddress {
@@ -16,7 +17,7 @@ export interface ContentAddress {
   readonly block: BlockName
 }
 
-/** Throws a TypeError or RangeError if the value is no CID, or if its hash is not SHA-256 or BLAKE3. */
+/** Parses a CID. Throws a TypeError or RangeError if the value is not a CID, or if its hash is neither SHA-256 nor BLAKE3. */
 export function contentAddressOf(what: string, value: unknown): ContentAddress {
   const cid = parsed(what, value)
   const address = tryAddress(cid)
@@ -25,10 +26,10 @@ export function contentAddressOf(what: string, value: unknown): ContentAddress {
   return address
 }
 
-/** Returns undefined for another hash. */
+/** Returns undefined if the CID uses an unsupported hash function. */
 export function tryAddress(cid: CID): ContentAddress | undefined {
   const { code, digest } = cid.multihash
-  if (digest.length !== DIGEST_BYTES || !isHashCode(code)) return undefined
+  if (digest.length !== KEY_BYTES || !isHashCode(code)) return undefined
   return { cid, codec: cid.code, block: { code, digest } }
 }
 
@@ -43,7 +44,7 @@ function parsed(what: string, value: unknown): CID {
     const cid = typeof value === 'string' ? CID.parse(value) : CID.asCID(value)
     if (cid !== null) return cid.toV1()
   } catch {
-    // The error below says enough.
+    // Fall through to the error below.
   }
   throw new RangeError(
     `${what}: not a CID: ${typeof value === 'string' ? JSON.stringify(value) : 'an object'}`,

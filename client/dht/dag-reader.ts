@@ -1,16 +1,24 @@
-// Reads content from its tree of blocks, the first bytes first. Every block is verified, but a verified block may still describe a tree
-// without end. So depth, size and number of blocks are limited.
+// Reassembles content from its tree of blocks, working from the start of the file. Every block is verified, but valid blocks
+// can still describe an enormous tree, so the depth, the total size and the number of blocks are all limited.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import {
-  CONTENT_BLOCKS_MAX,
-  CONTENT_BYTES_MAX,
-  EXCHANGE_WANTS_MAX,
-  TREE_DEPTH_MAX,
-} from '../../protocol/dht/content-limits.ts'
 import { type ContentAddress, RAW } from './cids.ts'
 import type { Block, ReadNode } from './unixfs.ts'
+
+/** Maximum size of a download, which has to fit in a single array. Larger content fails with `too-large`. */
+export const CONTENT_BYTES_MAX = 256 * MIB
+
+/**
+ * Maximum depth of a tree; deeper ones fail with `unsupported`. Three levels of our own layout hold 7 GiB, but other tools
+ * build narrower and deeper trees.
+ */
+const TREE_DEPTH_MAX = 16
+/** Maximum number of blocks in a download, including inner nodes. This is sixteen times what our own chunking produces. */
+const CONTENT_BLOCKS_MAX = 16 * 1_024
+/** Blocks that a download requests at the same time. This fills the windows of four peers, and needs at most 32 MiB of memory. */
+const EXCHANGE_WANTS_MAX = 32
 
 export interface DagSource {
   /** Resolves to the verified block. */
@@ -24,7 +32,7 @@ export interface DagSource {
 interface Part {
   readonly address: ContentAddress
   readonly at: number
-  /** Undefined for the root. Only the root says how long the content is. */
+  /** The expected length, or undefined for the root, which is what declares the length of the content. */
   readonly bytes: number | undefined
   readonly depth: number
 }
@@ -47,9 +55,9 @@ export async function readDag(
 
 class DagReader {
   readonly #source: DagSource
-  /** The last is the next one. Its bytes come first in the content. */
+  /** A stack of the parts still to read, with the earliest part of the file on top. */
   readonly #parts: Part[] = []
-  /** Leaves that were read. Repeated ones are copied, not fetched again. */
+  /** Where each leaf was placed, so that repeated leaves can be copied instead of fetched again. */
   readonly #leaves = new Map<string, Placed>()
   #blocks = 0
   #done = 0
@@ -59,7 +67,7 @@ class DagReader {
     this.#source = source
   }
 
-  /** Reads all other parts, several at once. */
+  /** Reads all remaining parts, several at a time. */
   rest(signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       let reading = 0
@@ -88,7 +96,7 @@ class DagReader {
   async part(part: Part): Promise<void> {
     const { address, at, bytes, depth } = part
     if (++this.#blocks > CONTENT_BLOCKS_MAX) throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
-    if (depth > TREE_DEPTH_MAX) throw inconsistent('deeper than any file')
+    if (depth > TREE_DEPTH_MAX) throw inconsistent('nested too deeply')
     const placed = this.#leaves.get(blockText(address.block))
     if (address.codec === RAW && placed !== undefined && placed.bytes === bytes) {
       this.content.copyWithin(at, placed.at, placed.at + placed.bytes)
@@ -97,7 +105,7 @@ class DagReader {
     const block = await this.#source.block(address)
     const node = address.codec === RAW ? leaf(block) : this.#source.readNode(block)
     if (bytes === undefined) this.#make(node.bytes)
-    else if (node.bytes !== bytes) throw inconsistent('not as long as its parent says')
+    else if (node.bytes !== bytes) throw inconsistent('not the size that its parent declares')
     this.content.set(node.data, at)
     if (address.codec === RAW) this.#leaves.set(blockText(address.block), { at, bytes: node.bytes })
     this.#source.received({
@@ -110,7 +118,7 @@ class DagReader {
 
   #make(bytes: number): void {
     if (bytes > CONTENT_BYTES_MAX)
-      throw tooLarge(`of ${bytes} bytes, and at most ${CONTENT_BYTES_MAX} are fetched`)
+      throw tooLarge(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
     this.content = new Uint8Array(bytes)
   }
 

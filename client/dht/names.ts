@@ -1,21 +1,21 @@
-// Publishes and finds names and announcements. Every record has a sequence number, which only rises. So a record that is older than one seen
-// before is rejected.
+// Publishes and resolves names and announcements. Each new version of a record has a higher sequence number, which lets a
+// reader reject a version older than one it has already seen.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
-import { PUBLISH_TRIES_MAX } from '../../protocol/dht/content-limits.ts'
-import { nameKey } from '../../protocol/dht/crypto/record-keys.ts'
-import { signRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import type { SignedKind } from '../../protocol/dht/records/signed-record.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
-import type { DhtDrop, Key, SignedRecord, Verified } from '../../protocol/dht/types.ts'
+import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { type SignedKind, readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { type DhtDrop, type Key, type SignedRecord, type Verified, expiryOf } from '../../protocol/dht/types.ts'
 import type { EdgeClock } from '../core/index.ts'
 import type { Published } from './api.ts'
 import type { DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
+
+/** Attempts to publish a name when another device with the same identity is publishing it at the same time. */
+const PUBLISH_TRIES_MAX = 3
 
 export interface NewName {
   readonly kind: SignedKind
@@ -39,7 +39,7 @@ export class Names {
   readonly #queries: DhtQueries
   readonly #seen: SequenceStore
   readonly #dropped: (reason: DhtDrop) => void
-  /** By key. Records of one key are published one after another. */
+  /** The latest publication for each key, so that publications of the same key run one at a time. */
   readonly #turns = new Map<string, Promise<unknown>>()
 
   constructor(
@@ -75,12 +75,12 @@ export class Names {
 
   async #publish(name: NewName, key: Key, signal: AbortSignal): Promise<PublishedRecord> {
     signal.throwIfAborted()
-    // Another device of this identity may have published the name before.
+    // If this device has never published the name, another device with the same identity may have.
     const own = await this.#seen.sequence('own', key)
     let last: bigint = own ?? (await this.#found(key, name.kind, signal))?.record.sequence ?? 0n
     for (let attempt = 1; ; attempt++) {
       const sequence: bigint = last + 1n
-      // Stored first, so that no two records ever have the same number, even if this device fails now.
+      // Persist the sequence number before using it, so that it is never reused even after a crash.
       await this.#seen.note('own', key, sequence)
       const { kind, salt, value, ttlMs } = name
       const terms = {
@@ -95,7 +95,7 @@ export class Names {
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
         this.#seen.newest(record, this.#clock.dateMs())
-        return { sequence, expiresAt: Math.min(stored, endOf(record)), record }
+        return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
       }
       const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
       if (attempt >= PUBLISH_TRIES_MAX)
@@ -127,7 +127,7 @@ export class Names {
     await this.#seen.note('seen', key, record.sequence)
     const value = readSigned(record.bytes)?.value as Uint8Array
     const isFound = record === found.record
-    return { value, sequence: record.sequence, expiresAt: isFound ? found.expiresAtMs : endOf(record) }
+    return { value, sequence: record.sequence, expiresAt: isFound ? found.expiresAtMs : expiryOf(record) }
   }
 
   async #found(
@@ -141,14 +141,10 @@ export class Names {
     const { record, expiresAtMs } = found
     if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }
     this.#dropped('wrong-key')
-    throw new WaypostError('unverified', `the record under this key is no ${kind}`)
+    throw new WaypostError('unverified', `the record under this key is not of the kind ${kind}`)
   }
 }
 
 interface OfName {
   readonly record: Verified<SignedRecord>
-}
-
-function endOf({ createdMs, ttlSeconds }: SignedRecord): number {
-  return createdMs + ttlSeconds * 1_000
 }

@@ -1,50 +1,46 @@
-// Queries to the DHT: the edge and the mesh are asked together, and the better answer counts. Every answer is verified, so neither is
-// trusted. A false answer is counted, and the other source can put it right.
+// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted: every answer is verified,
+// and an invalid answer from one source is counted as a drop and can be made up for by the other.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import {
-  BESIDE_EDGE_BYTES_MAX,
-  DHT_TRIES_MAX,
-  DHT_WAIT_MS_MAX,
-  EDGE_PATIENCE_MS,
-} from '../../protocol/dht/content-limits.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import type { NodeClaim } from '../../protocol/dht/records/announcement.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import type {
-  DhtAnswer,
-  DhtDrop,
-  DhtQuestion,
-  DhtRefusal,
-  Key,
-  StoredRecord,
-  Verified,
-} from '../../protocol/dht/types.ts'
+import { type DhtAnswer, type DhtDrop, type DhtRefusal, type Key, type StoredRecord, type Verified, type DhtRequest, expiryOf } from '../../protocol/dht/types.ts'
 import type { EdgeClock } from '../core/index.ts'
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+
+/** The client retries a refused request if the edge asks it to wait no longer than this, up to the given number of attempts. */
+const DHT_WAIT_MS_MAX = 5_000
+const DHT_TRIES_MAX = 3
+/**
+ * Records above this size are written to the mesh only when the edge is unavailable. Names and announcements are always below
+ * it, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
+ */
+const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
+/** After the mesh finds a record, the lookup waits this long for the edge, which may have a newer version. */
+const EDGE_GRACE_MS = 1_000
 
 export interface DhtSource {
   /**
-   * Resolves to undefined if the source does not answer. A thorough search finds what false answers hide, and takes longer. Rejects when
-   * the signal is aborted, or if the question cannot be asked.
+   * Resolves to undefined if the source does not answer. A thorough search takes longer, but finds records that malicious
+   * nodes are hiding. Rejects if the signal is aborted or the request cannot be sent.
    */
-  ask(question: DhtQuestion, signal: AbortSignal, isThorough?: boolean): Promise<DhtAnswer | undefined>
-  /** Says where this client is among the nodes of the source, for its announcements. */
-  nodeClaim?(): Promise<NodeClaim | undefined>
+  ask(query: DhtRequest, signal: AbortSignal, isThorough?: boolean): Promise<DhtAnswer | undefined>
 }
 
 export interface FoundRecord {
   readonly record: Verified<StoredRecord>
-  /** When the source deletes the record, or when the record itself expires if that is sooner. */
+  /** When the source will delete the record, or when the record itself expires if that is sooner. */
   readonly expiresAtMs: number
 }
 
-/** A verified answer. Another source may have a better one in all cases but `found`. */
+/** The outcome of verifying one source's answer. Unless it is `found`, the other source may do better. */
 type Verdict<Value> =
   | { readonly kind: 'found'; readonly value: Value }
   | { readonly kind: 'nothing' }
@@ -52,7 +48,7 @@ type Verdict<Value> =
 
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
 
-/** Reasons that may be gone soon. */
+/** Refusals that are worth retrying. */
 const TEMPORARY: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
 
 const EXPIRED_HINT = 'The record is too old or from the future, unless the clock of this device is wrong.'
@@ -61,13 +57,13 @@ const NOTHING = { kind: 'nothing' } as const
 
 export class DhtQueries {
   readonly #edge: DhtSource
-  readonly #mesh: DhtSource | undefined
+  readonly #mesh: DhtSource
   readonly #suite: Suite
   readonly #clock: EdgeClock
   readonly #dropped: (reason: DhtDrop) => void
 
   constructor(
-    sources: { readonly edge: DhtSource; readonly mesh: DhtSource | undefined },
+    sources: { readonly edge: DhtSource; readonly mesh: DhtSource },
     suite: Suite,
     clock: EdgeClock,
     dropped: (reason: DhtDrop) => void,
@@ -89,7 +85,7 @@ export class DhtQueries {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') return this.#unexpected()
       const record = await verifyRecord(this.#suite, answer.bytes, key, this.#clock.dateMs())
-      if (typeof record === 'string') return this.#false(record)
+      if (typeof record === 'string') return this.#invalid(record)
       return { kind: 'found', value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) } }
     }
     const { edge, mesh } = this.#ask({ kind: 'get', key, of }, check, signal, isThorough)
@@ -97,19 +93,22 @@ export class DhtQueries {
     return resultOf(await best(edge, mesh))
   }
 
-  /** Returns when the record expires, or `stale` if the DHT has a newer one. */
+  /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
   async put(key: Key, record: Uint8Array, signal: AbortSignal): Promise<number | 'stale'> {
     const stored = await this.#write({ kind: 'put', key, record }, signal)
     const isStale = stored.kind === 'refused' && (stored.error as WaypostError).cause === 'stale'
     return isStale ? 'stale' : (resultOf(stored) as number)
   }
 
-  /** Returns when the announcement expires. */
+  /** Stores a provider list, and resolves to its expiry time. */
   async provide(announcement: Uint8Array, signal: AbortSignal): Promise<number> {
     return resultOf(await this.#write({ kind: 'provide', announcement }, signal)) as number
   }
 
-  /** Returns the providers whose signature covers the key. Throws only if all of them are false. */
+  /**
+   * Returns the providers whose signatures cover the key. Invalid entries are skipped, and cause an error only if there are no
+   * valid ones.
+   */
   async providers(
     key: Key,
     limit: number,
@@ -131,31 +130,31 @@ export class DhtQueries {
     let falsehood: Verdict<never> = NOTHING
     for (const { peer, head: at, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
       const head = heads[at] ?? 'malformed'
-      if (typeof head === 'string') falsehood = this.#false(head)
+      if (typeof head === 'string') falsehood = this.#invalid(head)
       else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path }))
-        falsehood = this.#false('wrong-key')
+        falsehood = this.#invalid('wrong-key')
       else {
         const id = peerIdText(peer)
-        const expiresAt = Math.min(expiresAtMs, head.createdMs + head.ttlSeconds * 1_000)
+        const expiresAt = Math.min(expiresAtMs, expiryOf(head))
         found.set(id, { peer: id, region: head.region, expiresAt })
       }
     }
     return found.size > 0 ? { kind: 'found', value: [...found.values()] } : falsehood
   }
 
-  #ask<Value>(question: DhtQuestion, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
-    const edge = this.#judge(this.#askEdge(question, signal), check)
-    const mesh = this.#judge(this.#askMesh(question, signal, edge, isThorough), check)
+  #ask<Value>(query: DhtRequest, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
+    const edge = this.#verify(this.#askEdge(query, signal), check)
+    const mesh = this.#verify(this.#askMesh(query, signal, edge, isThorough), check)
     return { edge, mesh }
   }
 
-  /** The edge decides whether a write succeeds. The mesh does if the edge is unreachable, or too busy. */
-  async #write(question: DhtQuestion, signal: AbortSignal): Promise<Verdict<number>> {
+  /** Writes to both sources. The edge's answer decides the outcome, unless the edge is unreachable or temporarily overloaded. */
+  async #write(query: DhtRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
       answer.kind === 'stored' ? { kind: 'found', value: answer.expiresAtMs } : this.#unexpected()
-    const isSmall = question.kind !== 'put' || question.record.length <= BESIDE_EDGE_BYTES_MAX
-    const edge = this.#judge(this.#askEdge(question, signal), check)
-    const writeToMesh = () => this.#judge(this.#askMesh(question, signal, edge, false), check)
+    const isSmall = query.kind !== 'put' || query.record.length <= MESH_EAGER_WRITE_BYTES_MAX
+    const edge = this.#verify(this.#askEdge(query, signal), check)
+    const writeToMesh = () => this.#verify(this.#askMesh(query, signal, edge, false), check)
     const early = isSmall ? writeToMesh() : undefined
     const verdict = await edge
     const isFinal = verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
@@ -164,30 +163,30 @@ export class DhtQueries {
     return better(verdict, await (early ?? writeToMesh()))
   }
 
-  /** Asks again if the edge refuses for a short time only. */
-  async #askEdge(question: DhtQuestion, signal: AbortSignal): Promise<DhtAnswer | undefined> {
+  /** Asks the edge, retrying if the refusal is temporary and the requested delay is short. */
+  async #askEdge(query: DhtRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
     for (let attempt = 1; ; attempt++) {
-      const answer = await this.#edge.ask(question, signal)
+      const answer = await this.#edge.ask(query, signal)
       if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) return answer
       if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) return answer
       await pause(answer.retryAfterMs, signal)
     }
   }
 
-  /** If the mesh finds nothing, and the edge does not confirm that, the mesh searches once more and thoroughly. */
+  /** Asks the mesh. If it finds nothing and the edge is unable to confirm that, the search is repeated thoroughly. */
   async #askMesh(
-    question: DhtQuestion,
+    query: DhtRequest,
     signal: AbortSignal,
     edge: Promise<Verdict<unknown>>,
     isThorough: boolean,
   ): Promise<DhtAnswer | undefined> {
-    const answer = await this.#mesh?.ask(question, signal, isThorough)
+    const answer = await this.#mesh.ask(query, signal, isThorough)
     if (isThorough || answer === undefined || !isEmpty(answer)) return answer
     const { kind } = await edge
-    return kind === 'unreachable' || kind === 'refused' ? this.#mesh?.ask(question, signal, true) : answer
+    return kind === 'unreachable' || kind === 'refused' ? this.#mesh.ask(query, signal, true) : answer
   }
 
-  async #judge<Value>(asking: Promise<DhtAnswer | undefined>, check: Check<Value>): Promise<Verdict<Value>> {
+  async #verify<Value>(asking: Promise<DhtAnswer | undefined>, check: Check<Value>): Promise<Verdict<Value>> {
     try {
       const answer = await asking
       if (answer === undefined) return UNREACHABLE
@@ -198,7 +197,10 @@ export class DhtQueries {
     }
   }
 
-  /** Counts a record of the mesh that is newer than the edge's. The other way round is normal for minutes. */
+  /**
+   * Counts a disagreement if the mesh has a newer record than the edge. The opposite is normal, since the mesh can lag by
+   * minutes.
+   */
   async #compare(edge: Promise<Verdict<FoundRecord>>, mesh: Promise<Verdict<FoundRecord>>): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]
     if (ours.kind !== 'found' || theirs.kind !== 'found') return
@@ -207,12 +209,12 @@ export class DhtQueries {
 
   #unexpected(): Verdict<never> {
     this.#dropped('unexpected')
-    return { kind: 'false', error: new WaypostError('unverified', 'the answer does not fit the question') }
+    return { kind: 'false', error: new WaypostError('unverified', 'the answer does not match the request') }
   }
 
-  #false(why: DhtRefusal): Verdict<never> {
+  #invalid(why: DhtRefusal): Verdict<never> {
     this.#dropped(dropOf(why))
-    const problem = `the answer does not verify: ${why}`
+    const problem = `the answer failed verification: ${why}`
     const error =
       why === 'expired'
         ? new WaypostError('unverified', problem, { cause: why, hint: EXPIRED_HINT })
@@ -223,23 +225,21 @@ export class DhtQueries {
 
 const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
 
-/** Prefers the edge's answer, which is newer at times. The mesh's answer waits for it, but only for a second. */
+/** Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets one more second to answer. */
 async function best<Value>(
   edge: Promise<Verdict<Value>>,
   mesh: Promise<Verdict<Value>>,
 ): Promise<Verdict<Value>> {
   const slowEdge = mesh.then(async (verdict) => {
     if (verdict.kind !== 'found') return edge
-    const patience = new AbortController()
-    await Promise.race([edge, pause(EDGE_PATIENCE_MS, patience.signal)])
-    patience.abort()
+    await withDeadline(edge, EDGE_GRACE_MS, () => {})
     return verdict
   })
   const first = await Promise.race([edge, slowEdge])
   return first.kind === 'found' ? first : better(first, await mesh)
 }
 
-/** The mesh's answer counts if it found something, or if the edge did not answer. */
+/** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
 function better<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
   if (mesh.kind === 'found') return mesh
   return edge.kind === 'unreachable' && mesh.kind !== 'unreachable' ? mesh : edge
@@ -284,5 +284,5 @@ function dropOf(why: DhtRefusal): DhtDrop {
 function endOf(record: StoredRecord): number {
   if (record.kind === 'ipns') return record.expiresAtMs
   if (record.kind === 'value') return Number.POSITIVE_INFINITY
-  return record.createdMs + record.ttlSeconds * 1_000
+  return expiryOf(record)
 }

@@ -1,8 +1,11 @@
-// Publishes entries again before they expire, while the client is open. All times are dates by the edge's clock.
+// Renews DHT entries before they expire, for as long as the client is open. All times are dates on the edge's clock.
 
 import { type Alarm, type EdgeClock, nowMs, setAlarm } from '../core/index.ts'
 
-/** Time until a failed attempt is repeated. A quarter of the entry's lifetime is left then. */
+/**
+ * Delay before a failed renewal is retried. Renewals start with a quarter of the lifetime left, which normally allows many
+ * retries.
+ */
 const RETRY_MS = 60_000
 
 interface Entry {
@@ -21,7 +24,7 @@ export class Republisher {
   constructor(clock: EdgeClock, onFailure: (error: unknown) => void) {
     this.#onFailure = onFailure
     this.#clock = clock
-    // After a sleep, entries may be overdue.
+    // The clock is resynchronized after the device wakes from sleep, and renewals may be overdue by then.
     clock.onSet(() => this.#rearm())
   }
 
@@ -64,7 +67,7 @@ export class Republisher {
   }
 }
 
-/** Returns when three quarters of the lifetime are over. The edge ignores earlier renewals. */
+/** Returns the time just after three quarters of the lifetime have passed. The edge ignores renewals that come earlier. */
 export function renewAtMs(fromMs: number, untilMs: number): number {
   return untilMs - (untilMs - fromMs) / 4 + 1_000
 }

@@ -1,13 +1,28 @@
-// Content larger than a block is a balanced tree of UnixFS nodes over raw leaves. The layout is that of `ipfs add --cid-version=1
-// --raw-leaves`, so the same bytes have the same CID everywhere. Trees of other layouts can be read too. This file loads with the first such
-// content, because the codecs are large.
+// Builds and reads UnixFS files. Content larger than one block becomes a balanced tree over raw leaves, in the same layout as
+// `ipfs add --cid-version=1 --raw-leaves`, so the same bytes get the same CID everywhere. Other layouts can be read too. This
+// module is loaded on demand, because the codecs are large.
 
 import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { BLOCK_CHUNK_BYTES, NODE_LINKS, NODE_LINKS_MAX } from '../../protocol/dht/content-limits.ts'
 import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.ts'
+
+/**
+ * Content is split into blocks of this size. It matches the default of IPFS tools, so the same content gets the same CID. A
+ * block can only be verified as a whole, so small blocks also limit the traffic that a corrupt one wastes.
+ */
+export const BLOCK_CHUNK_BYTES = 256 * KIB
+
+/** Links per node in the trees that this client builds, which matches the default of IPFS tools. A full node is about 9 KB. */
+export const NODE_LINKS = 174
+
+/**
+ * Most links per node that this client will read, matching the widest layout in common use. Wider nodes fail with
+ * `unsupported`.
+ */
+const NODE_LINKS_MAX = 1_024
 
 export interface Block {
   readonly address: ContentAddress
@@ -16,7 +31,7 @@ export interface Block {
 
 export interface FileTree {
   readonly root: ContentAddress
-  /** Children before their parents. */
+  /** All blocks of the tree, with children before their parents. */
   readonly blocks: readonly Block[]
 }
 
@@ -58,7 +73,7 @@ export async function buildTree(
 interface Branch {
   readonly address: ContentAddress
   readonly contentBytes: number
-  /** Includes all nodes. */
+  /** Total size of the subtree, including its inner nodes. */
   readonly treeBytes: number
 }
 
@@ -84,20 +99,20 @@ export interface ReadNode {
   readonly bytes: number
 }
 
-/** Reads a verified block. Throws `unsupported` if it is no part of a file. */
+/** Parses a verified block. Throws `unsupported` if the block is not part of a UnixFS file. */
 export function readNode(block: Uint8Array): ReadNode {
   const { fs, links } = decoded(block)
-  if (fs.type !== 'file' && fs.type !== 'raw') throw unsupported(`a ${fs.type}, and no file`)
-  if (links.length > NODE_LINKS_MAX) throw unsupported(`a node of ${links.length} links`)
+  if (fs.type !== 'file' && fs.type !== 'raw') throw unsupported(`a ${fs.type}, not a file`)
+  if (links.length > NODE_LINKS_MAX) throw unsupported(`a node with too many links (${links.length})`)
   if (links.length !== fs.blockSizes.length)
-    throw unsupported('a node whose sizes are not those of its links')
+    throw unsupported('a node whose block sizes do not match its links')
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = tryAddress(Hash)
-    if (address === undefined) throw unsupported('a link by a hash that is not known')
+    if (address === undefined) throw unsupported('linked with an unsupported hash function')
     const bytes = Number(fs.blockSizes[i])
-    // Empty parts are never needed, and a tree of them could go on without end.
-    if (!Number.isSafeInteger(bytes) || bytes <= 0) throw unsupported('a link to nothing')
+    // Empty parts are never needed, and would let a tree grow without adding to the size that we limit.
+    if (!Number.isSafeInteger(bytes) || bytes <= 0) throw unsupported('a node with a link to an empty part')
     return { address, bytes }
   })
   return { data, children, bytes: data.length + sum(children.map(({ bytes }) => bytes)) }
@@ -108,9 +123,9 @@ function decoded(block: Uint8Array) {
     const { Data, Links } = decode(block)
     if (Data !== undefined) return { fs: UnixFS.unmarshal(Data), links: Links }
   } catch (cause) {
-    throw unsupported('no node of a file', cause)
+    throw unsupported('not a UnixFS node', cause)
   }
-  throw unsupported('no node of a file')
+  throw unsupported('not a UnixFS node')
 }
 
 function unsupported(what: string, cause?: unknown): WaypostError {

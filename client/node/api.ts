@@ -6,24 +6,27 @@ import type { Closable, ConnectOptions, On, PeerId } from '../core/index.ts'
 export interface NodeOptions extends ConnectOptions {
   /** The folder for identities and their data. Default: `.waypost/identities` in the user's home. */
   readonly directory?: string
-  /** The TCP port for other Node peers, on all interfaces. Default: any free port. */
+  /** The TCP port on which to listen for other Node peers, on all interfaces. Default: any free port. */
   readonly port?: number
-  /** Asks the router to forward that port until the client closes. `gateway` is the router's IPv4 address. Default: false. */
+  /** Asks the router to forward the TCP port until the client closes. `gateway` is the router's IPv4 address. Default: false. */
   readonly portMapping?: boolean | { readonly gateway: string }
   /** Set to false to open no TCP port. Default: true. */
   readonly tcp?: boolean
-  /** Set to false to reach browsers by the relay only. Default: true, if `node-datachannel` is installed. */
+  /** Set to false to reach browsers only through the relay. Default: true if `node-datachannel` is installed. */
   readonly webrtc?: boolean
 }
 
 export interface NodeStatus {
-  /** `missing`: `node-datachannel` is not installed, or does not run here. Browsers are then reached by the relay. */
+  /**
+   * `missing` means that `node-datachannel` is not installed or does not run on this system, so browsers are reached through
+   * the relay.
+   */
   readonly webrtc: 'on' | 'off' | 'missing'
-  /** Undefined without TCP. */
+  /** The TCP port in use, or undefined if TCP is off. */
   readonly port: number | undefined
   /** Where other Node peers try to reach this one, as `host:port`. */
   readonly addresses: readonly string[]
-  /** Undefined without `portMapping`. */
+  /** The state of the port mapping, or undefined if `portMapping` is off. */
   readonly mapping: MappingStatus | undefined
   /** The open direct connections. */
   readonly connections: readonly { readonly peer: PeerId; readonly transport: Transport }[]
@@ -36,16 +39,19 @@ export type MappingStatus =
       readonly state: 'mapped'
       readonly protocol: 'pcp' | 'nat-pmp' | 'upnp'
       readonly publicPort: number
-      /** Milliseconds since 1970. */
+      /** When the mapping expires, in milliseconds since 1970. */
       readonly expiresAt: number
       readonly renewals: number
     }
 
-/** All sources are asked together, every 30 seconds. An address is `host:port`, or `id@host:port` to accept only that peer there. */
+/**
+ * Chooses where to look for peers. All sources are queried in parallel every 30 seconds. An address is written as `host:port`,
+ * or as `id@host:port` to accept only that peer.
+ */
 export interface FindPeersOptions {
   /** Finds peers on the local network. Default: true. */
   readonly mdns?: boolean
-  /** Finds peers at the edge, also those that only the relay reaches. Default: true. */
+  /** Finds peers through the edge, including those that can only be reached through the relay. Default: true. */
   readonly edge?: boolean
   /** Publishes this peer's addresses in the DHT, and dials those of others. Default: false. */
   readonly dht?: boolean
@@ -53,18 +59,18 @@ export interface FindPeersOptions {
   readonly dns?: string
   readonly list?: readonly string[]
   readonly sources?: readonly PeerSource[]
-  /** Decides which peers may connect. Default: all that know the name. A client with a `token` needs it. */
+  /** Decides which peers may connect. By default, any peer that knows the name may. Required if the client has a `token`. */
   accept?(id: PeerId): boolean
 }
 
 /** Your own source of peers, such as a database or a contract on a blockchain. */
 export interface PeerSource {
   readonly name: string
-  /** Resolves to addresses. They need not be trusted. */
+  /** Resolves to a list of addresses. The source does not have to be trusted, because every peer is verified. */
   find(options: { readonly signal: AbortSignal }): Promise<readonly string[]>
 }
 
-/** Pass it as `to` on a channel of the client. */
+/** A peer that a finder has found. Pass it as the `to` option when sending on one of the client's channels. */
 export interface NodePeer {
   readonly id: PeerId
   readonly connectionId: string
@@ -72,9 +78,9 @@ export interface NodePeer {
   readonly source: string
 }
 
-/** Closing it stops the search. Direct links to its peers stay open until the client closes. */
+/** A running search for peers. Closing it stops the search, but direct links to its peers stay open until the client closes. */
 export interface PeerFinder extends Closable {
-  /** Connected peers that have proved their id, and that they know the name. */
+  /** The connected peers that have proved their id and their knowledge of the group's name. */
   readonly peers: readonly NodePeer[]
   readonly on: On<PeerFinderEvents>
 }
@@ -82,6 +88,6 @@ export interface PeerFinder extends Closable {
 export interface PeerFinderEvents {
   join(peer: NodePeer): void
   leave(peer: NodePeer): void
-  /** A source or one of its addresses failed. It is tried again, and the others go on. */
+  /** A source or one of its addresses failed. It will be retried, and other sources are not affected. */
   problem(error: Error, info: { readonly source: string }): void
 }

@@ -1,15 +1,19 @@
-// Holds the port, the addresses and the WebRTC library for all direct paths of one Node client.
+// Creates the direct paths of a Node client, and holds what they share: the TCP listener, our addresses and the WebRTC
+// library.
 
 import { type Address, abilitiesIn, addressText } from '../../protocol/node/addresses.ts'
-import { ADDRESSES_MAX, NODE_CONNECTIONS_MAX } from '../../protocol/node/limits.ts'
+import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
 import type { Connector, DirectPathListener, FeatureHost, IceServers } from '../core/index.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
+import { interfaceHosts, PublicHost } from './local-addresses.ts'
 import { NodePath, type PathOwner } from './node-path.ts'
-import { interfaceHosts, PublicHost } from './own-addresses.ts'
 import { PortMapping } from './port-mapping.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
+
+/** Most direct connections to the application's peers. Further peers are reached through the relay. */
+const NODE_CONNECTIONS_MAX = 256
 
 export class NodeConnector implements Connector, PathOwner {
   readonly connectionsMax = NODE_CONNECTIONS_MAX
@@ -52,7 +56,10 @@ export class NodeConnector implements Connector, PathOwner {
     return { tcp: this.listener !== undefined, webrtc: this.rtcLibrary !== undefined }
   }
 
-  /** The public address works if the port is mapped, forwarded by hand, or behind the one-to-one NAT of a cloud. */
+  /**
+   * The addresses to advertise. The public one is reachable if the port is mapped, forwarded manually, or behind a cloud
+   * provider's one-to-one NAT.
+   */
   get addresses(): readonly Address[] {
     const [port, host, mapping] = [this.listener?.port, this.publicHost.known, this.#mapping?.status]
     if (port === undefined) return []

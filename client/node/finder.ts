@@ -1,14 +1,10 @@
-// `findPeers`: asks all sources, makes links to what they name, and lets the application meet the peers that prove the name.
+// Implements `findPeers`. A finder polls its sources for addresses, dials them, and also joins a room at the edge. Once a link
+// works, both peers prove that they know the group's name, and only then is the peer revealed to the application.
 
+import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { parseAddress } from '../../protocol/node/addresses.ts'
-import {
-  FOUND_PEERS_MAX,
-  REDIAL_MS,
-  SOURCE_PERIOD_MS,
-  SOURCE_TIMEOUT_MS,
-  VERIFY_MS,
-} from '../../protocol/node/limits.ts'
+import { type Address, addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import { REDIAL_MS, SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
 import {
   checkOptions,
   type Endpoint,
@@ -20,23 +16,128 @@ import {
 } from '../core/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
-import { Dialler } from './dialler.ts'
-import { GroupKey } from './group-key.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
 import { dhtSource, dnsSource } from './sources.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
-/** A tab that gets our proof when its link works. */
+// ---- the key derived from a group's name (sources see only a tag derived from it, while peers prove that they hold the key)
+
+export class GroupKey {
+  readonly tag: Buffer
+  readonly #key: Buffer
+
+  constructor(network: string, name: string) {
+    this.#key = createHash('sha256')
+      .update(JSON.stringify(['waypost/1 node group', network, name]))
+      .digest()
+    this.tag = this.#mac('tag').subarray(0, KEY_BYTES)
+  }
+
+  get tagText(): string {
+    return this.tag.toString('hex')
+  }
+
+  /** A proof covers both connections, so neither its receiver nor a third party can reuse it. */
+  proof(from: Endpoint, to: Endpoint): Buffer {
+    return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
+  }
+
+  isProof(bytes: Uint8Array, from: Endpoint, to: Endpoint): boolean {
+    const expected = this.proof(from, to)
+    return bytes.length === expected.length && timingSafeEqual(bytes, expected)
+  }
+
+  #mac(text: string): Buffer {
+    return createHmac('sha256', this.#key).update(text).digest()
+  }
+}
+
+// ---- dialling the addresses that sources report, until a peer is found at each (duplicates are dialled only once)
+
+interface DiallerOwner {
+  dial(address: Address, source: string): Promise<Endpoint>
+  /** Returns false if the connection has already been found or is not wanted. */
+  wants(tab: Endpoint): boolean
+  problem(error: unknown, source: string): void
+}
+
+interface Target {
+  readonly address: Address
+  /** The sources that reported this address. The first is credited with finding the peer. */
+  readonly sources: Set<string>
+  tab?: Endpoint
+  tries: number
+  dueAtMs: number
+}
+
+class Dialler {
+  readonly #owner: DiallerOwner
+  readonly #targets = new Map<string, Target>()
+
+  constructor(owner: DiallerOwner) {
+    this.#owner = owner
+  }
+
+  /** Replaces the addresses of a source. */
+  answered(source: string, answers: readonly string[]): void {
+    const named = new Set<Target>()
+    for (const text of answers.slice(0, SOURCE_ADDRESSES_MAX)) {
+      const address = parseAddress(text)
+      if (address === undefined) {
+        this.#owner.problem(
+          new TypeError(`${JSON.stringify(text)} is not a valid address; use host:port or id@host:port`),
+          source,
+        )
+        continue
+      }
+      const target = this.#targets.get(text) ?? { address, sources: new Set(), tries: 0, dueAtMs: 0 }
+      this.#targets.set(text, target)
+      named.add(target)
+    }
+    for (const [text, target] of this.#targets) {
+      target.sources[named.has(target) ? 'add' : 'delete'](source)
+      if (target.sources.size === 0) this.#targets.delete(text)
+    }
+    this.dialDue()
+  }
+
+  dialDue(): void {
+    for (const target of this.#targets.values()) {
+      if (target.tab !== undefined && !this.#owner.wants(target.tab)) target.tries = 0
+      else if (nowMs() >= target.dueAtMs) void this.#dial(target)
+    }
+  }
+
+  async #dial(target: Target): Promise<void> {
+    const [source = ''] = target.sources
+    target.dueAtMs = Number.POSITIVE_INFINITY
+    try {
+      target.tab = await this.#owner.dial(target.address, source)
+    } catch (cause) {
+      const { message, code } = cause as NodeJS.ErrnoException
+      const error = new Error(`${addressText(target.address)}: ${message || code}`, { cause })
+      if (target.tries === 0) this.#owner.problem(error, source)
+    }
+    // The jitter keeps two peers from dialling each other at the same moment again.
+    const waitMs = REDIAL_MS * 2 ** target.tries++ * (0.5 + Math.random())
+    target.dueAtMs = nowMs() + Math.min(SOURCE_PERIOD_MS, waitMs)
+  }
+}
+
+const SOURCE_TIMEOUT_MS = 20_000
+const FOUND_PEERS_MAX = 256
+
+/** A connection that will be sent our proof as soon as its link works. */
 interface Candidate {
   readonly tab: Endpoint
   readonly source: string
-  /** Members of the room at the edge do not expire. */
+  /** When to give up on the candidate. Members of the room at the edge never expire. */
   readonly untilMs: number
   hasProof: boolean
 }
 
-/** The byte between the tag and the proof of a message. */
+/** The byte between a message's tag and its proof says whether it is a request or a reply. */
 const ASKS = 0
 const ANSWERS = 1
 
@@ -53,7 +154,7 @@ export class Finder {
   readonly #dialler: Dialler
   readonly #mdns: Mdns | undefined
   readonly #sources: readonly PeerSource[]
-  /** Both by connection id. */
+  /** Both maps are keyed by connection id. */
   readonly #candidates = new Map<string, Candidate>()
   readonly #found = new Map<string, NodePeer & Endpoint>()
   readonly #closing = new AbortController()
@@ -70,7 +171,7 @@ export class Finder {
     const { tag, tagText } = this.#key
     const open = Finder.#allOf(host)
     if (open.has(tagText))
-      throw new TypeError(`findPeers: '${name}' is open already; close that finder first`)
+      throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     open.set(tagText, this)
     this.#introductions = new Introductions(connector, tag, {
       accepts: (id) => this.#accepts(id),
@@ -83,8 +184,8 @@ export class Finder {
       problem: (error, source) => this.#problem(error, source),
     })
     const { mdns = true, dht, dns, list, sources = [] } = options
-    const heard = (addresses: readonly string[]) => this.#dialler.answered('mdns', addresses)
-    this.#mdns = mdns && listener ? new Mdns(tagText, listener.port, heard) : undefined
+    const onAddresses = (addresses: readonly string[]) => this.#dialler.answered('mdns', addresses)
+    this.#mdns = mdns && listener ? new Mdns(tagText, listener.port, onAddresses) : undefined
     this.#sources = [
       list && { name: 'list', find: async () => list },
       this.#mdns,
@@ -134,7 +235,7 @@ export class Finder {
     for (const source of this.#sources) void this.#askSource(source)
   }
 
-  /** A source that fails keeps its last addresses. */
+  /** Queries one source. If the query fails, the source's previous addresses remain in use. */
   async #askSource(source: PeerSource): Promise<void> {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
@@ -267,7 +368,7 @@ function checkFindPeers(
     throw new TypeError("findPeers: dns must be a domain, such as 'example.com'")
   if (list !== undefined && !(Array.isArray(list) && list.every(parseAddress)))
     throw new TypeError(
-      "findPeers: list must hold addresses, such as ['10.0.0.7:4000'] or ['ID@example.com:4000']",
+      "findPeers: list must be an array of addresses, such as ['10.0.0.7:4000'] or ['ID@example.com:4000']",
     )
   const isSource = (source: PeerSource) =>
     typeof source?.name === 'string' && typeof source.find === 'function'
@@ -276,9 +377,11 @@ function checkFindPeers(
   if (accept !== undefined && typeof accept !== 'function')
     throw new TypeError('findPeers: accept must be a function')
   if (own.token !== undefined && accept === undefined)
-    throw new TypeError('findPeers: found peers show no token, so a client with a token needs `accept`')
+    throw new TypeError(
+      'findPeers: discovered peers present no token, so a client with a token must set `accept`',
+    )
   if (listener === undefined && (mdns || dht || dns || list || sources))
     throw new TypeError(
-      'findPeers: all sources but the edge need TCP; leave out `tcp: false` and `relayOnly`',
+      'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
     )
 }

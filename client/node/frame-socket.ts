@@ -1,23 +1,24 @@
-// A TCP socket that carries frames. It closes itself if the peer sends an invalid frame, or reads too little.
+// A TCP socket that carries frames. It closes itself if the peer sends an invalid frame or falls too far behind in reading.
 
 import type { Socket } from 'node:net'
 import { WireError } from '../../protocol/core/base/bytes.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import { FrameReader, frameHeader, type TcpFrameKind } from '../../protocol/node/frames.ts'
-import {
-  DATAGRAM_QUEUE_BYTES_MAX,
-  FIRST_FRAME_BYTES_MAX,
-  KEEP_ALIVE_MS,
-  TCP_FRAME_BYTES_MAX,
-  UNSENT_BYTES_MAX,
-} from '../../protocol/node/limits.ts'
+import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
+
+/** The largest TCP frame, and the largest that an unidentified peer may send. A larger frame closes the socket. */
+const TCP_FRAME_BYTES_MAX = 128 * KIB
+const FIRST_FRAME_BYTES_MAX = 64
+/** TCP keep-alive interval, which also keeps NAT mappings open. */
+const KEEP_ALIVE_MS = 10_000
 
 export class FrameSocket {
   onFrame: (kind: TcpFrameKind, payload: Uint8Array) => void = () => {}
-  /** Called once, and never inside `close()`. */
+  /** Called once, and never synchronously from `close()`. */
   onClose: (error: Error | undefined) => void = () => {}
   readonly socket: Socket
   readonly #reader = new FrameReader(FIRST_FRAME_BYTES_MAX)
-  /** Bulk frames wait here, so that small messages can pass them. */
+  /** Bulk frames are queued here, so that small messages can overtake them. */
   readonly #bulk: Uint8Array[] = []
   #bulkBytes = 0
 
@@ -30,7 +31,7 @@ export class FrameSocket {
     socket.once('close', () => this.onClose(socket.errored ?? undefined))
   }
 
-  /** Allows frames of full size. */
+  /** Allows full-size frames, once the peer has identified itself. */
   trust(): void {
     this.#reader.bytesMax = TCP_FRAME_BYTES_MAX
   }
@@ -72,7 +73,7 @@ export class FrameSocket {
       }
     } catch (error) {
       if (!(error instanceof WireError)) throw error
-      this.socket.destroy(new Error('the other end is no Waypost peer'))
+      this.socket.destroy(new Error('the other end is not a Waypost peer'))
     }
   }
 }

@@ -1,5 +1,5 @@
-// Links without the edge. Two peers say their ids on a TCP socket, which then serves their link as a room of two.
-// The handshake of the link verifies the ids.
+// Establishes links without the edge. Two peers exchange their ids over a TCP socket, which then carries their signaling and
+// relayed traffic in place of a room. The ids are only claims until the link's handshake has verified them.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -7,22 +7,25 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
-import { UNVERIFIED_MAX, VERIFY_MS } from '../../protocol/node/limits.ts'
+import { VERIFY_MS } from '../../protocol/node/limits.ts'
 import { type Endpoint, HandshakeLimit, nowMs } from '../core/index.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
+/** Most sockets of peers that are not verified yet. Beyond this, the oldest is closed. */
+const UNVERIFIED_MAX = 256
+
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
   isFound(tab: Endpoint): boolean
-  /** There is a link to a tab that may be of the group. */
+  /** Called when there is a link to a connection that may belong to the group. */
   introduced(tab: Endpoint, source: string): void
 }
 
 type Connector = Pick<NodeConnector, 'host' | 'listener' | 'dialled'>
 
-interface Carrier {
+interface LinkSocket {
   readonly socket: FrameSocket
   readonly isOurs: boolean
   end(): void
@@ -34,8 +37,8 @@ export class Introductions {
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
-  /** By connection id. */
-  readonly #carriers = new Map<string, Carrier>()
+  /** The socket that carries each link, by connection id. */
+  readonly #linkSockets = new Map<string, LinkSocket>()
   /** Sockets whose peers are not verified, the oldest first. */
   readonly #unverified = new Set<FrameSocket>()
   readonly #limit = new HandshakeLimit(nowMs)
@@ -52,7 +55,7 @@ export class Introductions {
     )
   }
 
-  /** Resolves to the tab that answers at the address. It is not verified yet. */
+  /** Dials an address, and resolves to the connection that answers there. Its id has not been verified yet. */
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
@@ -61,15 +64,17 @@ export class Introductions {
     socket.onClose = (error) =>
       reject(
         error ??
-          new Error('no answer. Does the peer run, use the same name and network, and accept this id?'),
+          new Error(
+            'no answer; check that the peer is running, uses the same name and network, and accepts this id',
+          ),
       )
     socket.onFrame = (kind, payload) => {
       tab = kind === 'introduction' ? this.#tabIn(payload) : undefined
       if (tab === undefined) return socket.close()
       if ((address.id ?? tab.id) === tab.id) resolve(tab)
-      else reject(new Error(`another peer answers there: ${tab.id}`))
+      else reject(new Error(`a different peer answered at this address: ${tab.id}`))
       if ((address.id ?? tab.id) !== tab.id || !this.#owner.accepts(tab.id)) return socket.close()
-      this.#carry(socket, tab, source, {
+      this.#attach(socket, tab, source, {
         host: socket.socket.remoteAddress ?? address.host,
         port: address.port,
       })
@@ -79,8 +84,8 @@ export class Introductions {
   }
 
   verified({ connectionId }: Endpoint): void {
-    const carrier = this.#carriers.get(connectionId)
-    if (carrier !== undefined) this.#unverified.delete(carrier.socket)
+    const linkSocket = this.#linkSockets.get(connectionId)
+    if (linkSocket !== undefined) this.#unverified.delete(linkSocket.socket)
   }
 
   close(): void {
@@ -102,7 +107,7 @@ export class Introductions {
     this.#watch(socket, () => tab)
     socket.send('introduction', this.#ownIntroduction)
     if (isSelf) socket.close()
-    else this.#carry(socket, tab, 'incoming')
+    else this.#attach(socket, tab, 'incoming')
   }
 
   /** Closes the socket unless its peer is verified in time. */
@@ -121,30 +126,30 @@ export class Introductions {
     })
   }
 
-  /** `address` is set if we have dialled. */
-  #carry(socket: FrameSocket, tab: Endpoint, source: string, address?: Address): void {
+  /** Runs a link over the socket. `address` is set if we dialled it. */
+  #attach(socket: FrameSocket, tab: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
     const { connectionId } = tab
-    // If both peers dial at once, both keep the socket of the lower connection id.
-    const other = this.#carriers.get(connectionId)
+    // If both peers dial at the same time, both keep the socket that was dialled by the peer with the lower connection id.
+    const other = this.#linkSockets.get(connectionId)
     const isOurs = address !== undefined
     const isLower = host.self.connectionId < connectionId
     if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(tab)) other.end()
-    // Signals hold our addresses, and make us dial. So they wait for the handshake.
+    // Signaling messages reveal our addresses and make us dial, so they are blocked until the handshake is complete.
     const passes = (kind: string) => kind === 'relay' || host.links.of(tab)?.isReachable === true
     const circuit = host.links.openCircuit(tab, (kind, bytes) => passes(kind) && socket.send(kind, bytes))
     if (circuit === undefined)
       socket.close() // The link has a path already.
     else {
       const end = () => {
-        if (this.#carriers.get(connectionId)?.socket !== socket) return
-        this.#carriers.delete(connectionId)
+        if (this.#linkSockets.get(connectionId)?.socket !== socket) return
+        this.#linkSockets.delete(connectionId)
         dialled.delete(connectionId)
         socket.close()
         circuit.close()
         if (host.links.of(tab)?.isUsed === false) host.links.close(tab)
       }
-      this.#carriers.set(connectionId, { socket, isOurs, end })
+      this.#linkSockets.set(connectionId, { socket, isOurs, end })
       if (address !== undefined) dialled.set(connectionId, address)
       socket.trust()
       socket.onClose = end

@@ -1,4 +1,5 @@
-// Announces a peer on the local network as a DNS-SD service (RFC 6763), and finds those with the same tag. It does not announce the id.
+// Advertises this peer on the local network as a DNS-SD service (RFC 6763), and finds peers with the same tag. The peer's id
+// is not advertised.
 
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
@@ -6,7 +7,7 @@ import type { MulticastDNS, ResponsePacket } from 'multicast-dns'
 import { SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS } from '../../protocol/node/limits.ts'
 import { nowMs } from '../core/index.ts'
 import type { PeerSource } from './api.ts'
-import { interfaceHosts, isOnLink, isSystemPort } from './own-addresses.ts'
+import { interfaceHosts, isOnLink, isSystemPort } from './local-addresses.ts'
 
 const SERVICE = '_waypost._tcp.local'
 const TTL_MS = 4 * SOURCE_PERIOD_MS
@@ -14,7 +15,7 @@ const TTL_MS = 4 * SOURCE_PERIOD_MS
 const ANSWER_SPACING_MS = 1_000
 /** New addresses are reported together, so that a flood of answers causes few dials. */
 const REPORT_DELAY_MS = 250
-/** One address cannot fill the table. */
+/** Keeps a single host from filling the table. */
 const PORTS_PER_HOST_MAX = 16
 
 export class Mdns implements PeerSource {
@@ -23,10 +24,10 @@ export class Mdns implements PeerSource {
   readonly #port: number
   readonly #changed: (addresses: readonly string[]) => void
   readonly #label = randomBytes(8).toString('hex')
-  /** One for each interface, so that no route is needed. */
+  /** One socket per interface, so that multicast works without a default route. */
   readonly #sockets = new Map<string, MulticastDNS>()
   /** When each address expires. */
-  readonly #heard = new Map<string, number>()
+  readonly #expiries = new Map<string, number>()
   #answering: ReturnType<typeof setTimeout> | undefined
   #reporting: ReturnType<typeof setTimeout> | undefined
   #answeredAtMs = 0
@@ -38,7 +39,7 @@ export class Mdns implements PeerSource {
     this.#changed = changed
   }
 
-  /** Resolves to the addresses heard so far. Answers to this query are reported as they come. */
+  /** Sends a query, and resolves to the addresses known so far. Responses to the query are reported as they arrive. */
   async find({ signal }: { readonly signal: AbortSignal }): Promise<readonly string[]> {
     const library = await import('multicast-dns').catch((cause) => {
       throw new Error('run `npm install multicast-dns` to find peers on the local network', { cause })
@@ -53,8 +54,8 @@ export class Mdns implements PeerSource {
     const error = this.#error
     this.#error = undefined
     if (error !== undefined) throw error
-    for (const [address, untilMs] of this.#heard) if (untilMs <= nowMs()) this.#heard.delete(address)
-    return [...this.#heard.keys()]
+    for (const [address, untilMs] of this.#expiries) if (untilMs <= nowMs()) this.#expiries.delete(address)
+    return [...this.#expiries.keys()]
   }
 
   close(): void {
@@ -105,18 +106,18 @@ export class Mdns implements PeerSource {
     if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) return
     if (!isOnLink(host) || isSystemPort(service.data.port)) return
     const address = `${host}:${service.data.port}`
-    const isNew = !this.#heard.has(address)
+    const isNew = !this.#expiries.has(address)
     if (isNew) {
-      const ofHost = [...this.#heard.keys()].filter((each) => each.startsWith(`${host}:`))
-      const [oldest] = ofHost.length >= PORTS_PER_HOST_MAX ? ofHost : this.#heard.keys()
-      const isFull = ofHost.length >= PORTS_PER_HOST_MAX || this.#heard.size >= SOURCE_ADDRESSES_MAX
-      if (isFull && oldest !== undefined) this.#heard.delete(oldest)
+      const ofHost = [...this.#expiries.keys()].filter((each) => each.startsWith(`${host}:`))
+      const [oldest] = ofHost.length >= PORTS_PER_HOST_MAX ? ofHost : this.#expiries.keys()
+      const isFull = ofHost.length >= PORTS_PER_HOST_MAX || this.#expiries.size >= SOURCE_ADDRESSES_MAX
+      if (isFull && oldest !== undefined) this.#expiries.delete(oldest)
     }
-    this.#heard.set(address, nowMs() + TTL_MS)
+    this.#expiries.set(address, nowMs() + TTL_MS)
     if (!isNew) return
     this.#reporting ??= setTimeout(() => {
       this.#reporting = undefined
-      this.#changed([...this.#heard.keys()])
+      this.#changed([...this.#expiries.keys()])
     }, REPORT_DELAY_MS)
   }
 }

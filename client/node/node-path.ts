@@ -1,5 +1,6 @@
-// A direct path of a Node peer. One offer and one answer describe all transports. TCP has a head start, and the first transport that opens is used.
-// If the two ends open different ones at the same moment, both close, and the negotiation tries again.
+// A direct path from a Node peer. A single offer and answer describe all transports. TCP gets a head start, and the first
+// transport to open is used. If the two ends happen to open different transports at the same moment, both close and
+// negotiation starts over.
 
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import type { Binding } from '../../protocol/core/session/handshake/channel-binding.ts'
@@ -7,14 +8,18 @@ import type { Role } from '../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/types.ts'
 import { type Address, abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
-import { TCP_ALONE_MS, TCP_BEFORE_WEBRTC_MS } from '../../protocol/node/limits.ts'
 import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'
 import { bothEnds, type DirectPath, type DirectPathListener, type IceServers } from '../core/index.ts'
 import type { FrameSocket } from './frame-socket.ts'
-import type { PublicHost } from './own-addresses.ts'
+import type { PublicHost } from './local-addresses.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
 import { TcpAttempt } from './tcp-attempt.ts'
 import type { TcpListener } from './tcp-listener.ts'
+
+/** TCP's head start before WebRTC is tried too. It covers one retransmitted SYN, which the kernel sends after a second. */
+const TCP_BEFORE_WEBRTC_MS = 1_500
+/** Timeout for TCP when there is no other transport to fall back on. */
+const TCP_ALONE_MS = 8_000
 
 export interface PathOwner {
   readonly abilities: Abilities
@@ -22,7 +27,7 @@ export interface PathOwner {
   readonly rtcLibrary: RtcLibrary | undefined
   readonly publicHost: PublicHost
   readonly addresses: readonly Address[]
-  /** Where a finder has reached a tab, by its connection id. */
+  /** The addresses at which a finder has already reached peers, by connection id. */
   readonly dialled: ReadonlyMap<string, Address>
   readonly paths: Set<NodePath>
 }
@@ -54,13 +59,16 @@ export class NodePath implements DirectPath {
     owner.paths.add(this)
   }
 
-  /** No transport here can restart. The negotiation replaces a connection that stays silent. */
+  /**
+   * None of these transports supports an ICE restart, so restarts are ignored. Negotiation replaces a connection that stays
+   * silent.
+   */
   makeOffer(round: number, restart: boolean): void {
     if (restart) return
     this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
   }
 
-  /** A second offer is the restart of a browser, which gets a new connection instead. */
+  /** A second offer is a browser's ICE restart. We give up the path, so that it is replaced by a new connection. */
   acceptOffer(round: number, sdp: string): void {
     if (this.#isStarted) return this.giveUp()
     this.#peerSdp = sdp
@@ -182,7 +190,7 @@ export class NodePath implements DirectPath {
     this.#input({ kind: 'channelsOpen', connection: this.#id })
   }
 
-  /** Returns what identifies our end and the peer's: the certificates of DTLS, or the tokens of TCP. */
+  /** Returns the identifiers of both ends for channel binding, which are the DTLS fingerprints or the TCP tokens. */
   #ends(): (Uint8Array | undefined)[] {
     if (this.transport === 'webrtc') return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
     return [this.#tcp?.own, this.#tcp?.peer].map((end) => end && Buffer.from(end.token, 'hex'))

@@ -1,13 +1,15 @@
-// One WebRTC connection of node-datachannel, with the three channels of a link.
-//
-// Its polyfill of the browser's API cannot change ICE servers, and offers as soon as a channel exists (0.33.4). So this uses its own API.
+// A WebRTC connection with the three data channels of a link, built on node-datachannel. This uses the library's native API,
+// because its browser polyfill (as of 0.33.4) cannot change ICE servers and makes an offer as soon as a channel exists.
 
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
-import { CANDIDATES_MAX, DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
+import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { DATA_CHANNELS } from '../core/index.ts'
-import { mayDial } from './own-addresses.ts'
+import { mayDial } from './local-addresses.ts'
+
+/** Most ICE candidates accepted from a peer in one attempt. The rest are ignored. */
+const CANDIDATES_MAX = 32
 
 export type RtcLibrary = typeof PeerConnection
 
@@ -29,7 +31,10 @@ export class RtcConnection {
   readonly #pc: PeerConnection
   readonly #listener: RtcListener
   readonly #channels = new Map<ChannelName, DataChannel>()
-  /** Both wait for the peer's description. If an offerer sends its candidates earlier, DTLS may start before it knows the fingerprint. */
+  /**
+   * Candidates in both directions are held until the remote description is set. If an offerer sent its own earlier, DTLS could
+   * start before it knows the peer's fingerprint.
+   */
   #ownCandidates: string[] = []
   readonly #peerCandidates = new Set<string>()
   #mid: string | undefined
@@ -48,7 +53,7 @@ export class RtcConnection {
     this.#pc.onStateChange((state) => {
       if (state !== 'new' && state !== 'connecting' && state !== 'connected') this.#fail()
     })
-    // The library would buffer the messages of a channel that we do not read.
+    // Reject unexpected channels, because the library would buffer their unread messages without limit.
     this.#pc.onDataChannel((channel) => {
       channel.close()
       this.#fail()
@@ -69,7 +74,8 @@ export class RtcConnection {
 
   /** Starts ICE. Throws if the description is invalid. */
   accept(as: 'offer' | 'answer', sdp: string): void {
-    if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application') throw new TypeError('a link has no audio or video')
+    if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application')
+      throw new TypeError('a link must have only a data channel section, without audio or video')
     this.addCandidates([...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate))
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
@@ -77,7 +83,10 @@ export class RtcConnection {
     this.#sendCandidates()
   }
 
-  /** Skips the mDNS names of a browser too. Its own checks show us its address. */
+  /**
+   * Adds the peer's usable candidates. A browser's mDNS names are skipped, since its connectivity checks reveal its address
+   * anyway.
+   */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
       const [, host = '', port] = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
@@ -96,7 +105,7 @@ export class RtcConnection {
       if (unsentBytes > UNSENT_BYTES_MAX) this.#fail()
       else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) channel.sendMessageBinary(bytes)
     } catch {
-      // The channel has closed. The link sends again what was not acknowledged.
+      // The channel has closed. The link will retransmit anything that was not acknowledged.
     }
   }
 

@@ -1,4 +1,4 @@
-// Sources of addresses that only answer questions: DNS, and the DHT.
+// The peer sources that are based on lookups: DNS and the DHT.
 
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
@@ -6,11 +6,11 @@ import { leaseClockMs, type Waypost } from '../core/index.ts'
 import { openDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
-import { mayDial } from './own-addresses.ts'
+import { mayDial } from './local-addresses.ts'
 
-/** Entries in the DHT last an hour, and are renewed after half of it. */
+/** Our DHT entries last an hour, and are renewed after half an hour. */
 const DHT_TTL_MS = 3_600_000
-/** Addresses of one peer in the DHT, so that no peer fills the whole list. */
+/** Most addresses per peer in the DHT, so that a single peer cannot fill the whole list. */
 const DHT_ADDRESSES_MAX = 3
 
 export function dnsSource(domain: string): PeerSource {

@@ -1,29 +1,33 @@
-// One attempt to connect two Node peers by TCP. Both dial all addresses of the other, and try a simultaneous open.
-// The offerer chooses the first socket on which the answerer says hello. See protocol/node/README.md.
+// One attempt to connect two Node peers over TCP. Each peer dials all of the other's addresses and also tries a simultaneous
+// open. The offerer picks the first socket on which it receives the answerer's hello. See protocol/node/README.md.
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Address, TcpDescription } from '../../protocol/node/addresses.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
-import { ADDRESSES_MAX, PUNCH_SPACING_MS, PUNCH_TRIES } from '../../protocol/node/limits.ts'
+import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import type { Transport } from '../../protocol/node/transports.ts'
 import { FrameSocket } from './frame-socket.ts'
-import { mayDial } from './own-addresses.ts'
+import { mayDial } from './local-addresses.ts'
 import { KEY_BYTES, type TcpListener } from './tcp-listener.ts'
+
+/** A simultaneous open is retried, because a NAT may reject the first SYN. */
+const PUNCH_TRIES = 5
+const PUNCH_SPACING_MS = 100
 
 export interface TcpAttemptOptions {
   readonly listener: TcpListener
   readonly isOfferer: boolean
   readonly addresses: readonly Address[]
   readonly publicHost: string | undefined
-  /** The attempt is over, and the socket belongs to the caller. */
+  /** Called when the attempt succeeds. The caller takes ownership of the socket. */
   connected(socket: FrameSocket, transport: Transport): void
 }
 
-/** Below the ports that systems give to outgoing sockets. */
+/** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
 const PUNCH_PORTS = [10_000, 32_768] as const
-/** Ours, the peer's, and the simultaneous open. */
+/** Leaves room for the sockets that either peer dials, including the simultaneous open. */
 const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
 
 export class TcpAttempt {
@@ -49,7 +53,7 @@ export class TcpAttempt {
     })
   }
 
-  /** `known` is an address at which we have reached this peer already. */
+  /** Starts dialling. `known` is an address at which we have already reached this peer. */
   start(peer: TcpDescription, known: Address | undefined): void {
     this.peer = peer
     if (this.#choose()) return
@@ -66,7 +70,10 @@ export class TcpAttempt {
     this.#greeted.clear()
   }
 
-  /** Most NATs keep the port of an outgoing socket. Node cannot listen on that port too, and a simultaneous open needs no listener. */
+  /**
+   * Tries a simultaneous open, relying on most NATs to preserve the source port. Node cannot also listen on that port, but a
+   * simultaneous open needs no listener.
+   */
   #punch(peer: TcpDescription, tries: number): void {
     const [from, to] = [this.own.punch, peer.punch]
     if (!from || !to || from.host === to.host || isIP(from.host) !== isIP(to.host) || !mayDial(to)) return
@@ -94,7 +101,7 @@ export class TcpAttempt {
     this.#choose()
   }
 
-  /** A hello can come before the answer does. */
+  /** Picks a socket once we have both a hello and the peer's answer, which can arrive in either order. */
   #choose(): boolean {
     const [socket] = this.#greeted
     if (socket === undefined || this.peer === undefined) return false
@@ -112,7 +119,7 @@ export class TcpAttempt {
   }
 }
 
-/** A hash, so that a peer cannot choose the bytes that we send to an address of its choice. */
+/** The token is hashed, so that a peer cannot make us send bytes of its choice to an address of its choice. */
 function keyOf({ token }: TcpDescription): Uint8Array {
   return createHash('sha256').update(token).digest().subarray(0, KEY_BYTES)
 }

@@ -1,11 +1,14 @@
-// The TCP port of a client. The first frame of a socket names what it is for. A stranger gets no byte in return.
+// A client's listening TCP port. The first frame on each socket says what the connection is for. Unknown callers are
+// disconnected without being sent a single byte.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
-import { FIRST_FRAME_MS, SILENT_SOCKETS_MAX } from '../../protocol/node/limits.ts'
+import { SILENT_SOCKETS_MAX } from '../../protocol/node/limits.ts'
 import { FrameSocket } from './frame-socket.ts'
+
+const FIRST_FRAME_MS = 5_000
 
 export const KEY_BYTES = 16
 
@@ -23,7 +26,7 @@ export class TcpListener {
     this.#dropped = dropped
   }
 
-  /** The port alone does not keep the process alive. */
+  /** Starts listening. The open port does not by itself keep the process alive. */
   async listen(port: number): Promise<void> {
     try {
       await once(this.#server.listen(port).unref(), 'listening')
@@ -36,7 +39,10 @@ export class TcpListener {
     this.port = (this.#server.address() as AddressInfo).port
   }
 
-  /** Gives the handler each socket whose first frame is of this kind and begins with the key. Returns a function that ends this. */
+  /**
+   * Routes to the handler every socket whose first frame has this kind and starts with the key. Returns a function that
+   * unregisters the handler.
+   */
   expect(kind: TcpFrameKind, key: Uint8Array, handler: Handler): () => void {
     const name = nameOf(kind, key)
     this.#handlers.set(name, handler)
@@ -67,7 +73,7 @@ export class TcpListener {
     if (this.#silent.size > SILENT_SOCKETS_MAX) this.#evict()
   }
 
-  /** A flood from one address closes only its own sockets. */
+  /** Closes the oldest socket of the address with the most sockets, so that a flood from one address hurts only that address. */
   #evict(): void {
     const groups = [...Map.groupBy(this.#silent, ([, address]) => address).values()]
     const [[oldest] = []] = groups.reduce((most, group) => (group.length > most.length ? group : most))

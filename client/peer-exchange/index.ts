@@ -1,31 +1,31 @@
-// Peer exchange as a feature: connected peers tell each other of further peers and edges. Its code loads some seconds after the first
-// peer connected, or when it is first needed.
+// The peer exchange feature, in which connected peers tell each other about further peers and edges. The implementation is
+// loaded a few seconds after the first peer connects, or earlier if it is needed.
 
-import { LOAD_AFTER_MS } from '../../protocol/peer-exchange/limits.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
-import type { PeerExchange } from './peer-exchange.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
+
+/** Peer exchange is loaded this long after the first peer connects, so that it does not delay the first messages. */
+const LOAD_AFTER_MS = 5_000
 
 export function openPeerExchange(waypost: Waypost): void {
   const host = hostOf(waypost, 'peer-exchange')
   host.requireRight('dht')
-  let loading: Promise<PeerExchange> | undefined
-  const load = () => {
-    loading ??= import('./peer-exchange.ts').then(({ PeerExchange }) =>
-      PeerExchange.open(host, () => ownAnnouncement(waypost)),
-    )
-    loading.catch((error) => {
+  const load = lazy(async () => {
+    try {
+      const { PeerExchange } = await import('./peer-exchange.ts')
+      return await PeerExchange.open(host, () => ownAnnouncement(waypost))
+    } catch (error) {
       host.reportFailure('loading')(error)
-      loading = undefined // The next reason to load tries again.
-    })
-    return loading
-  }
+      throw error
+    }
+  })
   let timer: ReturnType<typeof setTimeout> | undefined
   host.onPeer(() => {
     if (!host.signal.aborted) timer ??= setTimeout(() => void load().catch(ignore), LOAD_AFTER_MS)
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
-  host.onMessage((from, bytes) => void load().then((exchange) => exchange.hear(from.id, bytes), ignore))
+  host.onMessage((from, bytes) => void load().then((exchange) => exchange.onMessage(from.id, bytes), ignore))
   host.edges.on('trouble', () => void load().then((exchange) => exchange.askPeers(), ignore))
   extendDht(waypost, { findPeers: async (limit, signal) => (await load()).peers(limit, signal) })
 }

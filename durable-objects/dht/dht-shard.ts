@@ -1,14 +1,14 @@
-// The Durable Object of a DHT shard. It gives the shard machine (protocol/dht/shard/machine.ts) its storage, sends its messages to the
-// parent shard, and sets its alarm. The platform sends answers only after the writes before them are on the disk.
+// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine
+// (protocol/dht/shard/machine.ts), and carries its calls to the parent shard. Cloudflare holds back responses until preceding
+// writes are durable, so nothing here has to wait for them.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { type ShardPlace, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-space.ts'
 import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
-import { SHARD_SWEEP_PAGES } from '../../protocol/dht/shard/limits.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup } from '../../protocol/dht/shard/types.ts'
-import { type ShardPlace, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -17,7 +17,10 @@ import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
-/** The methods of another shard that are called here. */
+/** Most pages swept per alarm. A longer sweep continues in another alarm, which costs one row write. */
+const SHARD_SWEEP_PAGES = 100
+
+/** The RPC methods that a shard calls on its parent. */
 interface Relative {
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined>
   childSplit(prefixes: readonly string[]): Promise<void>
@@ -41,7 +44,7 @@ export class DhtShard extends EdgeObject<Settings> {
   #monitor: ShardMonitor | undefined
   #asked = 0
   #storeFailures = 0
-  /** Set if Cloudflare refused a write of the current call. The Worker then names that cause. */
+  /** Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report the real cause. */
   #quotaError: unknown
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -58,7 +61,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#admissions = new Admissions({ ctx, env, network, close: () => {} })
   }
 
-  /** Writes verified records in order, in one transaction. */
+  /** Executes verified requests in order, in one transaction. */
   ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
     this.#asked += requests.length
     this.#quotaError = undefined
@@ -72,12 +75,12 @@ export class DhtShard extends EdgeObject<Settings> {
     })
   }
 
-  /** Gives a child shard its records from before the split. Undefined: try again later. */
+  /** Called by a child shard to read records from before the split. Resolves to undefined if the child should retry later. */
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
     return new Promise((resolve) => this.#receive({ kind: 'childAsked', child: resolve, lookups }))
   }
 
-  /** Shards below this one have split. */
+  /** Called by a child shard to report that it or its descendants have split. */
   childSplit(prefixes: readonly string[]): void {
     this.#receive({ kind: 'childSplit', prefixes })
   }
@@ -87,12 +90,12 @@ export class DhtShard extends EdgeObject<Settings> {
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#receive({ kind: 'wake' })
       if ((this.#machine.wakeAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) break
-      // Requests that wait are answered between two pages.
+      // Yield between pages, so that waiting requests get answered.
       await scheduler.wait(0)
     }
   }
 
-  /** For the health route and tests. It writes nothing, so that probing creates no shard. */
+  /** Returns statistics for the health check and for tests. It writes nothing, so probing does not create a shard. */
   probe() {
     const counts = { asked: this.#asked, storeFailures: this.#storeFailures }
     return this.#place === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
@@ -131,8 +134,8 @@ export class DhtShard extends EdgeObject<Settings> {
         return effect.to(effect.answer)
       case 'askParent':
         return void this.#askParent(effect.token, effect.parent, effect.lookups)
-      case 'tellParent':
-        return void this.#tellParent(effect.parent, effect.prefixes)
+      case 'reportSplit':
+        return void this.#reportSplit(effect.parent, effect.prefixes)
       case 'storeFailed':
         this.#storeFailures++
         if (quotaProblemOf(effect.error) !== undefined) this.#quotaError = effect.error
@@ -147,14 +150,14 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#receive({ kind: 'parentAnswered', token, answer })
   }
 
-  async #tellParent(parent: string, prefixes: readonly string[]): Promise<void> {
+  async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
     let ok = true
     try {
       await this.#relative(parent).childSplit(prefixes)
     } catch {
       ok = false
     }
-    this.#receive({ kind: 'parentTold', prefixes, ok })
+    this.#receive({ kind: 'splitReported', prefixes, ok })
   }
 
   #relative(prefix: string): Relative {
@@ -163,7 +166,10 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 }
 
-/** Returns the peer whose pass was shown. The signer of a record may be another peer, who must not be blamed. */
+/**
+ * Returns the authenticated peer that sent a write. The record's signer may be a different peer, who must not be blamed for
+ * it.
+ */
 function writerOf(request: ShardRequest | undefined): Uint8Array | undefined {
   if (request?.kind === 'put') return request.owner
   return request?.kind === 'provide' ? request.head.peer : undefined

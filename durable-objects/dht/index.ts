@@ -1,3 +1,3 @@
-// The DHT: records and providers that everybody can find.
+// The Durable Object classes of the DHT.
 
 export { DhtShard } from './dht-shard.ts'

@@ -1,10 +1,10 @@
-// The tables of a DHT shard. `npm run migrations` makes the SQL in migrations/ from this file, and
-// a test compares them.
+// The tables of a DHT shard. `npm run migrations` generates the SQL in migrations/ from this file, and a test checks that they
+// match.
 //
-// The platform charges for written rows. So there is no second index, and no row numbers, which would write two rows for each new record.
-// Without them the file is larger: 8.8 instead of 5.5 KB for a row of 5.3 KB, and an insert takes 107 instead of 36 µs (60,000 rows, SQLite
-// in Node, one core, two rounds). A second row for a million announcements costs a dollar, and the larger file for their two hours a fifth
-// of a cent.
+// Cloudflare charges per row written, so the tables have neither secondary indexes nor row ids, either of which would double
+// the writes per record. The price is a larger file (8.8 KB instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs
+// instead of 36 µs, measured with 60,000 rows in Node's SQLite). That is a good trade: for a million announcements, the extra
+// writes would cost a dollar, while the extra storage for their two hours costs a fifth of a cent.
 
 import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
@@ -16,12 +16,12 @@ export const records = sqliteTable(
     slot: integer().notNull(),
     key: bytes().notNull(),
     owner: bytes().notNull(),
-    /** Eight bytes, because numbers in JavaScript have 53 bits. */
+    /** Stored as eight bytes, because JavaScript numbers have only 53 bits of precision. */
     sequence: bytes().notNull(),
     digest: bytes().notNull(),
     expiresAtMs: integer().notNull(),
     endsAtMs: integer().notNull(),
-    /** The last column, so that a search for expired rows does not touch its pages. */
+    /** This column comes last, so that scanning for expired rows does not read its overflow pages. */
     bytes: bytes().notNull(),
   },
   (table) => [primaryKey({ columns: [table.slot, table.key] })],
@@ -33,7 +33,7 @@ export const providers = sqliteTable(
     key: bytes().notNull(),
     peer: bytes().notNull(),
     head: bytes().notNull(),
-    /** Index among the keys of the head. */
+    /** The key's index in its provider list. */
     place: integer().notNull(),
     region: text().notNull(),
     createdMs: integer().notNull(),
@@ -47,7 +47,7 @@ export const providers = sqliteTable(
 export const heads = sqliteTable('heads', {
   id: bytes().primaryKey(),
   peer: bytes().notNull(),
-  /** Number of provider rows that refer to it. */
+  /** Number of provider rows that refer to this head. */
   uses: integer().notNull(),
   bytes: bytes().notNull(),
 })
@@ -68,5 +68,5 @@ export const states = sqliteTable('states', {
 export const splits = sqliteTable('splits', {
   prefix: text().primaryKey(),
   atMs: integer().notNull(),
-  told: integer({ mode: 'boolean' }).notNull(),
+  reported: integer({ mode: 'boolean' }).notNull(),
 })

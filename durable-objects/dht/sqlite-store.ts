@@ -1,6 +1,8 @@
 // The storage of a DHT shard in SQLite. The first write creates the tables.
 
-import { bytesOfProvider, bytesOfRecord } from '../../protocol/dht/shard/quota.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import type {
   HeadRow,
   LookupKind,
@@ -23,8 +25,7 @@ import { prepareStatements, type Statements } from './statements.ts'
 const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
 const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
-const NO_BYTES = new Uint8Array()
-/** Sorts after every row. */
+/** Sorts after every key, and also after every slot, because SQLite orders blobs after integers. */
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
 export class SqliteShardStore implements ShardStore {
@@ -51,7 +52,7 @@ export class SqliteShardStore implements ShardStore {
     try {
       return this.#storage.transactionSync(work)
     } catch (error) {
-      // A rollback also removes new tables.
+      // The rollback also drops any tables that the transaction created.
       this.#statements = before
       throw error
     }
@@ -59,7 +60,7 @@ export class SqliteShardStore implements ShardStore {
 
   record(slot: Slot, key: Key): RecordRow | undefined {
     const row = this.#statements?.record.get({ slot: SLOTS.indexOf(slot), key })
-    return row && { ...row, slot, sequence: wordOf(row.sequence) }
+    return row && { ...row, slot, sequence: t.decode(bigU64, row.sequence) }
   }
 
   live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
@@ -68,7 +69,7 @@ export class SqliteShardStore implements ShardStore {
 
   putRecord(row: RecordRow): void {
     const { slot, sequence, ...rest } = row
-    this.#made.putRecord.run({ ...rest, slot: SLOTS.indexOf(slot), sequence: bytesOfWord(sequence) })
+    this.#made.putRecord.run({ ...rest, slot: SLOTS.indexOf(slot), sequence: t.encode(bigU64, sequence, 8) })
   }
 
   announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[] {
@@ -143,58 +144,40 @@ export class SqliteShardStore implements ShardStore {
     this.#made.putSplit.run({ ...split })
   }
 
-  sweep(cursor: SweepCursor, rows: number, nowMs: number): Swept {
-    const isRecords = cursor.table === 'records'
-    const end: SweepCursor | undefined = isRecords ? { table: 'providers', after: undefined } : undefined
-    if (this.#statements === undefined)
-      return { gone: [], left: 0, earliestEndMs: Number.POSITIVE_INFINITY, next: end }
-    return isRecords
-      ? this.#sweepRecords(cursor, rows, nowMs, end)
-      : this.#sweepProviders(cursor, rows, nowMs)
-  }
+  sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
+    const isRecords = table === 'records'
+    const nextTable: SweepCursor | undefined = isRecords
+      ? { table: 'providers', after: undefined }
+      : undefined
+    const statements = this.#statements?.sweep[table]
+    if (statements === undefined) return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
 
-  #sweepRecords(
-    { table, after }: SweepCursor,
-    rows: number,
-    nowMs: number,
-    end: SweepCursor | undefined,
-  ): Swept {
-    const statements = this.#made.sweepRecords
-    const from = { slot: after === undefined ? -1 : SLOTS.indexOf(after.slot), key: after?.key ?? NO_BYTES }
+    // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for providers.
+    const { slot, key = NO_BYTES, peer = NO_BYTES } = after ?? {}
+    const from = isRecords
+      ? { first: slot ? SLOTS.indexOf(slot) : -1, second: key }
+      : { first: key, second: peer }
     const last = statements.last.get({ ...from, skipped: rows - 1 })
-    const range = { ...from, lastSlot: last?.slot ?? SLOTS.length, lastKey: last?.key ?? NO_BYTES, nowMs }
-    const left = statements.left.get(range)
-    const ended = statements.gone.all(range)
-    if (ended.length > 0) statements.remove.run(range)
-    const slot = SLOTS[last?.slot ?? 0]
-    return {
-      gone: ended.map(({ owner, length }) => ({
-        owner,
-        bytes: bytesOfRecord({ bytes: { length } }),
-      })),
-      left: left?.count ?? 0,
-      earliestEndMs: left?.endMs ?? Number.POSITIVE_INFINITY,
-      next: last && slot ? { table, after: { slot, key: last.key, peer: NO_BYTES } } : end,
+    const range = {
+      ...from,
+      lastFirst: last?.first ?? LAST_BYTES,
+      lastSecond: last?.second ?? LAST_BYTES,
+      nowMs,
     }
-  }
-
-  #sweepProviders({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
-    const statements = this.#made.sweepProviders
-    const from = { key: after?.key ?? NO_BYTES, peer: after?.peer ?? NO_BYTES }
-    const last = statements.last.get({ ...from, skipped: rows - 1 })
-    const range = { ...from, lastKey: last?.key ?? LAST_BYTES, lastPeer: last?.peer ?? LAST_BYTES, nowMs }
     const left = statements.left.get(range)
-    const ended = statements.gone.all(range)
-    if (ended.length > 0) statements.remove.run(range)
+    const gone = statements.gone.all(range) as Swept['gone']
+    if (gone.length > 0) statements.remove.run(range)
+
+    const cursor = (
+      isRecords
+        ? { slot: SLOTS[last?.first as number], key: last?.second, peer: NO_BYTES }
+        : { slot: 'value', key: last?.first, peer: last?.second }
+    ) as SweepCursor['after']
     return {
-      gone: ended.map(({ owner, head, length }) => ({
-        owner,
-        head,
-        bytes: bytesOfProvider({ path: { length } }),
-      })),
+      gone,
       left: left?.count ?? 0,
-      earliestEndMs: left?.endMs ?? Number.POSITIVE_INFINITY,
-      next: last && { table, after: { slot: 'value', key: last.key, peer: last.peer } },
+      earliestEndMs: left?.endMs ?? NEVER,
+      next: last ? { table, after: cursor } : nextTable,
     }
   }
 
@@ -210,14 +193,4 @@ export class SqliteShardStore implements ShardStore {
 
 function providerOf({ place, ...row }: Omit<ProviderRow, 'index'> & { readonly place: number }): ProviderRow {
   return { ...row, index: place }
-}
-
-function bytesOfWord(word: bigint): Uint8Array {
-  const bytes = new Uint8Array(8)
-  new DataView(bytes.buffer).setBigUint64(0, word)
-  return bytes
-}
-
-function wordOf(bytes: Uint8Array): bigint {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength).getBigUint64(0)
 }

@@ -1,4 +1,5 @@
-// The SQL statements of a shard, prepared once for each object. Preparing one takes four times as long as running it.
+// A shard's SQL statements. They are prepared once per object, because preparing a statement takes four times as long as
+// running it.
 
 import {
   and,
@@ -13,10 +14,11 @@ import {
   lte,
   min,
   type Placeholder,
-  type SQL,
   sql,
   sum,
 } from 'drizzle-orm'
+import type { SQLiteColumn, SQLiteTable } from 'drizzle-orm/sqlite-core'
+import { SHARD_ROW_BYTES } from '../../protocol/dht/shard/quota.ts'
 import { type LookupKind, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
 import type { Database } from '../core/tables.ts'
 import { heads, providers, records, splits, states, usages } from './schema.ts'
@@ -29,10 +31,13 @@ function values<Columns extends object>(columns: Columns): { [Name in keyof Colu
   return Object.fromEntries(names.map((name) => [name, placeholder(name)])) as never
 }
 
-/** An upsert changes all columns except the key. */
-function excluded<Name extends string>(...names: readonly Name[]): Record<Name, SQL> {
+/** Inserts a row, or overwrites all columns except the key if the row exists. */
+function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[]) {
+  const columns = getTableColumns(table)
   const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
-  return Object.fromEntries(names.map((name) => [name, sql.raw(`excluded.${snake(name)}`)])) as never
+  const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
+  const set = Object.fromEntries(updated.map(([name]) => [name, sql.raw(`excluded.${snake(name)}`)]))
+  return db.insert(table).values(values(columns)).onConflictDoUpdate({ target: key, set }).prepare()
 }
 
 export type Statements = ReturnType<typeof prepareStatements>
@@ -44,8 +49,17 @@ export function prepareStatements(db: Database) {
     ...recordStatements(db),
     ...providerStatements(db),
     ...otherStatements(db),
-    sweepRecords: sweepOfRecords(db),
-    sweepProviders: sweepOfProviders(db),
+    sweep: {
+      records: sweepStatements(db, records, [records.slot, records.key], {
+        payload: records.bytes,
+        owner: records.owner,
+      }),
+      providers: sweepStatements(db, providers, [providers.key, providers.peer], {
+        payload: providers.path,
+        owner: providers.peer,
+        head: providers.head,
+      }),
+    },
   }
 }
 
@@ -66,7 +80,8 @@ function recordStatements(db: Database) {
       .orderBy(way === 'up' ? asc(key) : desc(key))
       .limit(placeholder('limit'))
       .prepare()
-  // Slots are constants in the statement. The caller skips expired rows, because SQLite would plan the statement again for each bound time.
+  // The slots are inlined as constants. The caller filters out expired rows, because SQLite would re-plan the statement for
+  // every bound timestamp.
   const look = (of: LookupKind) => {
     const places = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
     return db
@@ -83,14 +98,7 @@ function recordStatements(db: Database) {
       .where(and(eq(slot, placeholder('slot')), eq(key, placeholder('key'))))
       .prepare(),
     looks: { any: look('any'), signed: look('signed'), value: look('value') },
-    putRecord: db
-      .insert(records)
-      .values(values(getTableColumns(records)))
-      .onConflictDoUpdate({
-        target: [slot, key],
-        set: excluded('owner', 'sequence', 'digest', 'expiresAtMs', 'endsAtMs', 'bytes'),
-      })
-      .prepare(),
+    putRecord: upsert(db, records, slot, key),
     announcedUp: announced('up'),
     announcedDown: announced('down'),
   }
@@ -106,14 +114,7 @@ function providerStatements(db: Database) {
       .from(providers)
       .where(eq(providers.key, placeholder('key')))
       .prepare(),
-    putProvider: db
-      .insert(providers)
-      .values(values(getTableColumns(providers)))
-      .onConflictDoUpdate({
-        target: [providers.key, providers.peer],
-        set: excluded('head', 'place', 'region', 'createdMs', 'expiresAtMs', 'endsAtMs', 'path'),
-      })
-      .prepare(),
+    putProvider: upsert(db, providers, providers.key, providers.peer),
     removeProvider: db.delete(providers).where(isSingleRow).prepare(),
 
     head: db.select().from(heads).where(isHead).prepare(),
@@ -134,88 +135,52 @@ function otherStatements(db: Database) {
   const isOwner = eq(usages.owner, placeholder('owner'))
   return {
     usage: db.select({ records: usages.records, bytes: usages.bytes }).from(usages).where(isOwner).prepare(),
-    setUsage: db
-      .insert(usages)
-      .values(values(getTableColumns(usages)))
-      .onConflictDoUpdate({ target: usages.owner, set: excluded('records', 'bytes') })
-      .prepare(),
+    setUsage: upsert(db, usages, usages.owner),
     owned: db
       .select({ records: sum(usages.records) })
       .from(usages)
       .prepare(),
     removeUsage: db.delete(usages).where(isOwner).prepare(),
     state: db.select().from(states).prepare(),
-    setState: db
-      .insert(states)
-      .values(values(getTableColumns(states)))
-      .onConflictDoUpdate({ target: states.one, set: excluded('records', 'isParentDrained', 'isDrained') })
-      .prepare(),
+    setState: upsert(db, states, states.one),
     splits: db.select().from(splits).orderBy(asc(splits.prefix)).prepare(),
-    putSplit: db
-      .insert(splits)
-      .values(values(getTableColumns(splits)))
-      .onConflictDoUpdate({ target: splits.prefix, set: excluded('atMs', 'told') })
-      .prepare(),
+    putSplit: upsert(db, splits, splits.prefix),
   }
 }
 
-/** Reads a page of rows: its last row, how many stay, and which are deleted. */
-function sweepOfRecords(db: Database) {
-  const { slot, key, owner, bytes, endsAtMs } = records
-  const isAfter = sql`(${slot}, ${key}) > (${placeholder('slot')}, ${placeholder('key')})`
-  const isUpTo = sql`(${slot}, ${key}) <= (${placeholder('lastSlot')}, ${placeholder('lastKey')})`
+/** Statements for sweeping one page of a table: find its last row, count the rows that stay, and list and delete the rest. */
+function sweepStatements(
+  db: Database,
+  table: typeof records | typeof providers,
+  [first, second]: readonly [SQLiteColumn, SQLiteColumn],
+  {
+    payload,
+    ...owners
+  }: { readonly payload: SQLiteColumn; readonly owner: SQLiteColumn; readonly head?: SQLiteColumn },
+) {
+  const isAfter = sql`(${first}, ${second}) > (${placeholder('first')}, ${placeholder('second')})`
+  const isUpTo = sql`(${first}, ${second}) <= (${placeholder('lastFirst')}, ${placeholder('lastSecond')})`
+  const isDue = and(isAfter, isUpTo, lte(table.endsAtMs, placeholder('nowMs')))
+  const bytes = sql<number>`length(${payload}) + ${sql.raw(String(SHARD_ROW_BYTES))}`
   return {
     last: db
-      .select({ slot, key })
-      .from(records)
+      .select({ first, second })
+      .from(table)
       .where(isAfter)
-      .orderBy(asc(slot), asc(key))
+      .orderBy(asc(first), asc(second))
       .limit(1)
       .offset(placeholder('skipped'))
       .prepare(),
     left: db
-      .select({ count: count(), endMs: min(endsAtMs) })
-      .from(records)
-      .where(and(isAfter, isUpTo, gt(endsAtMs, placeholder('nowMs'))))
+      .select({ count: count(), endMs: min(table.endsAtMs) })
+      .from(table)
+      .where(and(isAfter, isUpTo, gt(table.endsAtMs, placeholder('nowMs'))))
       .prepare(),
     gone: db
-      .select({ owner, length: sql<number>`length(${bytes})` })
-      .from(records)
-      .where(and(isAfter, isUpTo, lte(endsAtMs, placeholder('nowMs'))))
+      .select({ ...owners, bytes })
+      .from(table)
+      .where(isDue)
       .prepare(),
-    remove: db
-      .delete(records)
-      .where(and(isAfter, isUpTo, lte(endsAtMs, placeholder('nowMs'))))
-      .prepare(),
-  }
-}
-
-function sweepOfProviders(db: Database) {
-  const { key, peer, head, path, endsAtMs } = providers
-  const isAfter = sql`(${key}, ${peer}) > (${placeholder('key')}, ${placeholder('peer')})`
-  const isUpTo = sql`(${key}, ${peer}) <= (${placeholder('lastKey')}, ${placeholder('lastPeer')})`
-  return {
-    last: db
-      .select({ key, peer })
-      .from(providers)
-      .where(isAfter)
-      .orderBy(asc(key), asc(peer))
-      .limit(1)
-      .offset(placeholder('skipped'))
-      .prepare(),
-    left: db
-      .select({ count: count(), endMs: min(endsAtMs) })
-      .from(providers)
-      .where(and(isAfter, isUpTo, gt(endsAtMs, placeholder('nowMs'))))
-      .prepare(),
-    gone: db
-      .select({ owner: peer, head, length: sql<number>`length(${path})` })
-      .from(providers)
-      .where(and(isAfter, isUpTo, lte(endsAtMs, placeholder('nowMs'))))
-      .prepare(),
-    remove: db
-      .delete(providers)
-      .where(and(isAfter, isUpTo, lte(endsAtMs, placeholder('nowMs'))))
-      .prepare(),
+    remove: db.delete(table).where(isDue).prepare(),
   }
 }

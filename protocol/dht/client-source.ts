@@ -1,5 +1,6 @@
-// The source of a write, as the edge sees it: a keyed hash of the client's address, then one byte for its region.
-// Keys cost nothing to make. So announcements and IPNS records count against the quota of their source.
+// The "source" of a write identifies where it came from: a keyed hash of the client's IP address, followed by one byte for its
+// region. Anyone can generate new key pairs for free, so announcements and IPNS records count against the quota of their
+// source instead of their signer.
 
 import { REGIONS, type Region } from '../core/edge/regions.ts'
 
@@ -9,7 +10,7 @@ export function encodeSource(addressHash: Uint8Array, region: Region | ''): Uint
   return Uint8Array.of(...addressHash.subarray(0, TAG_BYTES), region === '' ? 0 : REGIONS.indexOf(region) + 1)
 }
 
-/** The owner of a row is a source, or a PeerId of 32 bytes. */
+/** Tells whether a row's owner is a source rather than a 32-byte PeerId. */
 export function isSource(owner: Uint8Array): boolean {
   return owner.length === TAG_BYTES + 1
 }

@@ -1,22 +1,23 @@
-// What a write to the DHT costs in storage (protocol/core/edge/budget/machine.ts), including the sweep that deletes it.
+// Estimates the storage cost of DHT writes for the edge's budget (protocol/core/edge/budget/machine.ts), including the cost of
+// deleting the records when they expire.
 
 import type { Cost } from '../core/edge/budget/machine.ts'
+import { rootOf } from './key-space.ts'
 import { DHT_TTL_SECONDS_MAX } from './limits.ts'
-import { rootOf } from './shard-name.ts'
 import type { ShardRequest } from './types.ts'
 
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
-/** In each shard that it reaches, a write and its sweep each update the owner's usage and set an alarm. The metrics store the sweep. */
+/** In every shard, a write and its later sweep each update the owner's usage and set an alarm. Reporting the sweep adds a row. */
 const ROWS_PER_SHARD = 5
-/** The keys and dates of a row. */
+/** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
 /** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */
 const DISK_FACTOR = 1.7
-/** No record lives longer. */
+/** The longest lifetime of any record. */
 const KEPT_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
-/** `copies`: the number of regions that store each record. Reads cost nothing. */
+/** Returns the cost of the requests when each record is stored in `copies` regions. Reads are free. */
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let [rows, bytes] = [0, 0]
   const add = (record: Uint8Array, extraRows: number) => {

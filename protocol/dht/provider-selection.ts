@@ -1,5 +1,5 @@
-// Chooses the providers of a key that an answer names, and the one that a full list evicts.
-// A provider sets its own creation time and lifetime, so neither gives it an advantage.
+// Chooses which providers of a key to return, and which to evict when the key has too many. Providers set their own creation
+// time and lifetime, so neither may influence the choice.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
@@ -12,23 +12,30 @@ export class ProviderSelection {
     this.#random = random
   }
 
-  /** Returns a random sample. Only its first half prefers the region `near`, so one region cannot hide the others. */
+  /**
+   * Returns a random sample. At most half of it is reserved for the region `near`, so that one region cannot crowd out the
+   * others.
+   */
   sample<Row extends { readonly region: string }>(rows: readonly Row[], limit: number, near: string): Row[] {
-    const shuffled = rows
-      .map((row) => ({ row, at: this.#random() }))
-      .sort((a, b) => a.at - b.at)
-      .map(({ row }) => row)
-    const nearby = shuffled.filter(({ region }) => region === near).slice(0, Math.ceil(limit / 2))
-    return [...new Set([...nearby, ...shuffled])].slice(0, limit)
+    const candidates = shuffled(rows, this.#random)
+    const nearby = candidates.filter(({ region }) => region === near).slice(0, Math.ceil(limit / 2))
+    return [...new Set([...nearby, ...candidates])].slice(0, limit)
   }
 
   /**
-   * Returns an expired provider, or else the first in a random order that stays the same. With a new
-   * draw each time, an attacker could repeat its writes until all honest providers are gone.
+   * Returns an expired provider if there is one, and otherwise the first in a random but fixed order. If the choice were drawn
+   * afresh each time, an attacker could keep writing until every honest provider had been evicted.
    */
   toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {
     for (const [peer, { expiresAtMs }] of byPeer) if (expiresAtMs <= nowMs) return peer
     this.#salt ??= `${randomU32(this.#random)}`
     return rendezvousOrder([...byPeer.keys()], this.#salt)[0] ?? ''
   }
+}
+
+/** Returns the items in random order. */
+export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
+  return Array.from(items, (item) => ({ item, rank: random() }))
+    .sort((a, b) => a.rank - b.rank)
+    .map(({ item }) => item)
 }

@@ -1,14 +1,14 @@
-// Caches recently read records, so that popular ones are not read from their shard each time. Values never change.
-// A signed record may be some seconds old, and readers see its sequence number.
+// An in-memory LRU cache of records, which spares shards the repeated reads of popular keys. Values are immutable and stay
+// until they expire. Signed records can be replaced, so they are cached for only a few seconds.
 
-import { VALUE_TAG } from './records/value.ts'
-import { keyText } from './shard-name.ts'
+import { keyText } from './key-space.ts'
+import { VALUE_TAG } from './records/record.ts'
 import type { DhtAnswer, Key } from './types.ts'
 
 export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
 
 /** Returns the cache key of a request. It contains `of`, because a value and a name may have the same DHT key. */
-export function nameOfGet(
+export function cacheKeyOf(
   network: string,
   { key, of }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
 ): string {
@@ -16,8 +16,8 @@ export function nameOfGet(
 }
 
 /** Returns all cache keys of a DHT key. */
-export function namesOfGets(network: string, key: Key): readonly string[] {
-  return LOOKED.map((of) => nameOfGet(network, { key, of }))
+export function cacheKeysOf(network: string, key: Key): readonly string[] {
+  return LOOKED.map((of) => cacheKeyOf(network, { key, of }))
 }
 
 const LOOKED = [undefined, 'signed', 'value'] as const
@@ -30,18 +30,18 @@ interface Entry {
 export class RecordCache {
   readonly #bytesMax: number
   readonly #freshMs: number
-  /** The least recently used entry first. */
+  /** Ordered from least to most recently used. */
   readonly #entries = new Map<string, Entry>()
   #bytes = 0
   #last: Entry | undefined
 
-  /** `freshMs`: how long signed records stay in the cache. */
+  /** `freshMs` is how long signed records stay in the cache. */
   constructor(bytesMax: number, freshMs: number) {
     this.#bytesMax = bytesMax
     this.#freshMs = freshMs
   }
 
-  /** `name`: the result of `nameOfGet()`. */
+  /** Looks up a record by the cache key that `cacheKeyOf()` returned. */
   get(name: string, nowMs: number): CacheableRecord | undefined {
     const entry = this.#entries.get(name)
     if (entry === undefined) return undefined
@@ -49,7 +49,8 @@ export class RecordCache {
       this.#drop(name)
       return undefined
     }
-    // The entry that was read last is in its place already. For popular records, moving it would cost as much as the lookup.
+    // Skip the move if the entry is already the most recent one. For a popular record, moving it would double the cost of a
+    // lookup.
     if (this.#last !== entry) {
       this.#entries.delete(name)
       this.#entries.set(name, entry)
@@ -71,7 +72,7 @@ export class RecordCache {
 
   /** Removes all records of a key, because a newer one may have been stored. */
   forget(network: string, key: Key): void {
-    for (const name of namesOfGets(network, key)) this.#drop(name)
+    for (const name of cacheKeysOf(network, key)) this.#drop(name)
   }
 
   #drop(name: string): void {
@@ -88,7 +89,7 @@ export class RecordCache {
   }
 }
 
-/** Approximate memory of an entry, without its name and record. */
+/** Approximate memory overhead of an entry, not counting its name and record. */
 const ENTRY_BYTES = 128
 
 function sizeOf(name: string, { record }: Entry): number {

@@ -1,10 +1,57 @@
-// Sends requests to a DHT in several regions. The nearest region is asked first, and the next one if that finds
-// nothing or fails. One region stores and answers a write, and the others get a copy afterwards. Copies cannot
-// conflict, because all regions prefer the same one of two records.
+// Routes requests to a DHT that is replicated across several regions. The nearest region is asked first, and the next one only
+// if that fails or finds nothing. A write is acknowledged by one region and then copied to the others in the background.
+// Replicas cannot conflict, because every region resolves two versions of a record in the same way.
 
+import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
+import { type Given, text } from '../core/edge/settings/setting-types.ts'
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
+import { hasResult, isWrite } from './types.ts'
+
+// ---- the regions of a deployment, each of which has its own shards and eventually holds every record
+
+export interface ShardSite {
+  /**
+   * Appears in the names of the site's shards. It is empty for the first region, so that adding regions does not rename
+   * existing shards.
+   */
+  readonly region: Region | ''
+  /** Location hint for the site's Durable Objects. Without one, each object is created near its first caller. */
+  readonly hint: Region | undefined
+}
+
+export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
+
+export const SITE_SETTINGS = {
+  DHT_REGIONS: text<readonly ShardSite[]>(
+    'Comma-separated location hints of the regions that each hold a full copy of the [DHT](../protocol/dht/README.md#regions). Never change the first one',
+    '',
+    `must list regions from ${REGIONS.join(', ')}, each at most once`,
+    parseSites,
+  ),
+}
+
+type SiteSettings = Given<typeof SITE_SETTINGS>
+
+/** Throws RangeError if the setting is invalid. */
+export function sitesOf({ DHT_REGIONS: given }: SiteSettings): readonly ShardSite[] {
+  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', given)
+}
+
+/** Sorts sites by their distance from a region, if it is known. */
+export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
+  if (from === '' || sites.length === 1) return sites
+  return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
+}
+
+function parseSites(given: string): readonly ShardSite[] | undefined {
+  if (given === '') return ONE_SITE
+  const names = given.split(',').map((name) => name.trim())
+  const known = names.filter(isRegion)
+  if (known.length < names.length || new Set(known).size < known.length) return undefined
+  return known.map((hint, at) => ({ region: at === 0 ? '' : hint, hint }))
+}
 
 export interface PendingCopies {
   readonly site: number
@@ -18,15 +65,15 @@ export class RegionQuery {
   /** The region that stored each write. */
   readonly #writtenAt = new Map<ShardRequest, number>()
   #site = 0
-  #inquiry: ShardQuery
-  /** Indexes of the requests that the current region is asked. */
+  #query: ShardQuery
+  /** Indexes of the requests that are being sent to the current region. */
   #open: readonly number[]
 
-  /** `leaves`: the known leaves of each region, those of the nearest region first. */
+  /** `leaves` holds each region's cached shard tree, nearest region first. */
   constructor(leaves: readonly [ShardTreeCache, ...ShardTreeCache[]], requests: readonly ShardRequest[]) {
     this.#leaves = leaves
     this.#requests = requests
-    this.#inquiry = new ShardQuery(leaves[0], requests)
+    this.#query = new ShardQuery(leaves[0], requests)
     this.#open = [...requests.keys()]
   }
 
@@ -36,17 +83,17 @@ export class RegionQuery {
   }
 
   calls(): readonly ShardCall[] {
-    return this.#inquiry.calls()
+    return this.#query.calls()
   }
 
-  /** `answers` is undefined if the call failed. */
+  /** Records the outcome of a call. `answers` is undefined if the call failed. */
   answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
-    this.#inquiry.answered(call, answers)
+    this.#query.answered(call, answers)
   }
 
   /** Returns the answers in the order of the requests, or undefined while another region has to be asked. */
   answers(): readonly ShardAnswer[] | undefined {
-    const found = this.#inquiry.answers()
+    const found = this.#query.answers()
     if (found === undefined) return undefined
     const open = this.#open.filter((place, i) => !this.#settles(place, found[i]))
     const leaves = this.#leaves[this.#site + 1]
@@ -56,14 +103,14 @@ export class RegionQuery {
       return this.#answers
     }
     this.#site++
-    this.#inquiry = new ShardQuery(
+    this.#query = new ShardQuery(
       leaves,
       open.map((place) => this.#requests[place] as ShardRequest),
     )
     return undefined
   }
 
-  /** Returns the writes to copy to other regions. Call it after `answers()` has returned answers. */
+  /** Returns the writes that still have to be copied to other regions. Call this once `answers()` has returned a result. */
   behind(): readonly PendingCopies[] {
     return [...this.#leaves.keys()]
       .map((site) => ({
@@ -73,38 +120,22 @@ export class RegionQuery {
       .filter(({ requests }) => requests.length > 0)
   }
 
-  /** Returns true if no other region has to be asked. */
+  /** Records one region's answer, and returns true if no further region has to be asked. */
   #settles(place: number, answer: ShardAnswer | undefined): boolean {
     const request = this.#requests[place]
     if (request === undefined || answer === undefined) return true
     const before = this.#answers[place]
-    // Regions differ by seconds only, so the first answer counts, even `nothing`. A refusal is replaced by the next answer.
+    // Regions lag each other by seconds at most, so the first answer stands even if it is `nothing`. Only a refusal is
+    // replaced.
     if (before === undefined || before.kind === 'refused') this.#answers[place] = answer
-    if (isWriting(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
-    if (isFound(answer)) this.#answers[place] = answer
-    return isFound(answer) || (isWriting(request) && !isFailure(answer))
+    if (isWrite(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
+    const isSuccess = answer.kind === 'stored' || hasResult(answer)
+    if (isSuccess) this.#answers[place] = answer
+    return isSuccess || (isWrite(request) && !isFailure(answer))
   }
 }
 
-function isWriting({ kind }: ShardRequest): boolean {
-  return kind === 'put' || kind === 'provide'
-}
-
-function isFound(answer: ShardAnswer): boolean {
-  switch (answer.kind) {
-    case 'record':
-    case 'stored':
-      return true
-    case 'providers':
-      return answer.providers.length > 0
-    case 'closest':
-      return answer.records.length > 0
-    default:
-      return false
-  }
-}
-
-/** Returns true if the shard failed. Other refusals have their reason in the request. */
+/** Tells whether the shard itself failed, as opposed to refusing the request for a reason that any region would give. */
 function isFailure(answer: ShardAnswer): boolean {
   return answer.kind === 'refused' && (answer.reason === 'internal' || answer.reason === 'busy')
 }

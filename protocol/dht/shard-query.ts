@@ -1,10 +1,16 @@
-// Sends requests to the shards of the DHT until all are answered. It picks the shard of each request, follows
-// splits, retries failed calls, and merges the answers of several shards. Its host makes the calls.
+// Routes a batch of requests to the right shards until all are answered. It picks each request's shard, follows redirects
+// after splits, retries failed calls, and merges answers from several shards. The caller performs the actual calls.
 
-import { DHT_INQUIRY_TRIES_MAX } from './limits.ts'
-import { compareDistance } from './shard-name.ts'
+import { compareDistance } from './key-space.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
 import type { ClosestEntry, ProvidedKey, ShardAnswer, ShardRequest } from './types.ts'
+import { refusal } from './types.ts'
+
+/**
+ * Attempts per request before it fails with `busy`. This allows for two redirects caused by unknown splits and one failed
+ * call.
+ */
+const DHT_SHARD_ATTEMPTS_MAX = 4
 
 /** Requests for one shard, made in one call. */
 export interface ShardCall {
@@ -13,7 +19,7 @@ export interface ShardCall {
 }
 
 const BUSY_MS = 1_000
-/** Leaves that `closest` asks in each round, until there are enough records. */
+/** How many more leaves a `closest` request asks in each round, until it has enough records. */
 const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
 
 interface Part {
@@ -26,9 +32,9 @@ interface Part {
 interface Question {
   readonly request: ShardRequest
   readonly answers: ShardAnswer[]
-  /** Parts without an answer. */
+  /** Number of parts that are still unanswered. */
   open: number
-  /** For `closest`: leaves that were asked, or will be. */
+  /** For `closest`, the leaves that have been asked or are about to be. */
   readonly asked: Set<string>
   round: number
 }
@@ -62,7 +68,7 @@ export class ShardQuery {
     })
   }
 
-  /** `answers` is undefined if the call failed. */
+  /** Records the outcome of a call. `answers` is undefined if the call failed. */
   answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
     const parts = this.#calls.get(call) ?? []
     this.#calls.delete(call)
@@ -107,10 +113,10 @@ export class ShardQuery {
   #settle(part: Part, answer: ShardAnswer | undefined): void {
     const { question, request, tries } = part
     question.open--
-    const isLast = tries + 1 >= DHT_INQUIRY_TRIES_MAX
+    const isLast = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
     if (answer?.kind === 'moved') {
       this.#leaves.note(answer)
-      if (isLast) question.answers.push({ kind: 'refused', reason: 'busy', retryAfterMs: BUSY_MS })
+      if (isLast) question.answers.push(refusal('busy', BUSY_MS))
       else this.#askAgain(part, answer.leaves)
     } else if (answer !== undefined) question.answers.push(answer)
     else if (isLast || tries > 0) question.answers.push(FAILED)
@@ -132,7 +138,7 @@ export class ShardQuery {
   }
 }
 
-const FAILED: ShardAnswer = { kind: 'refused', reason: 'internal', retryAfterMs: BUSY_MS }
+const FAILED: ShardAnswer = refusal('internal', BUSY_MS)
 
 function isShort({ request, answers }: Question): boolean {
   if (request.kind !== 'closest') return false
@@ -144,8 +150,8 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
 }
 
 /**
- * If one part is refused, the whole request is refused. It can be repeated without harm to the other parts.
- * `closest` is refused only if no shard found anything.
+ * Combines the answers from several shards. If any part was refused, so is the whole request, which is safe to retry. The
+ * exception is `closest`, which is refused only if no shard found anything.
  */
 function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')

@@ -1,30 +1,31 @@
-// Tracks which shards take writes. A shard knows the splits below it, and a caller remembers the splits in answers.
-// Shards never merge, so more known splits mean newer knowledge.
+// Tracks the tree of shard splits, whose leaves are the shards that accept writes. Each shard knows the splits below it, and
+// callers cache the splits that they learn from redirects. Shards never merge, so a view with more splits is always the newer
+// one.
 
-import { DHT_SPLITS_KNOWN_MAX } from './limits.ts'
-import { bitOf, bitsOf, ROOTS, rootOf } from './shard-name.ts'
-import type { ShardSite } from './sites.ts'
+import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
+import type { ShardSite } from './region-query.ts'
 import type { Key, Moved } from './types.ts'
+
+/** Most splits that are cached per network, enough for two billion records. Beyond this, the cache is cleared and filled again. */
+const DHT_SPLITS_KNOWN_MAX = 4_096
 
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
   if (!splits.has(prefix)) return [prefix]
   return [...leavesBelow(`${prefix}0`, splits), ...leavesBelow(`${prefix}1`, splits)]
 }
 
-/** Returns a shard's answer to a request for a key that it does not hold. */
+/** Builds the redirect that a shard returns for keys that have moved to its descendants. */
 export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
   let version = 0
   for (const split of splits) if (split.startsWith(prefix)) version++
   return { kind: 'moved', prefix, version, leaves: leavesBelow(prefix, splits) }
 }
 
-/**
- * Networks and regions whose splits are remembered. Each takes some hundred bytes until it has many splits. Above this, all are forgotten.
- */
-const TRIES_KNOWN_MAX = 256
+/** Most shard trees that an isolate caches, one per network and region. Beyond this, the cache is cleared. */
+const TREES_CACHED_MAX = 256
 
-/** The leaves that an isolate knows, for each network and region. They may be outdated. The answers of shards correct them. */
-export class KnownTries {
+/** An isolate's cached shard trees for each network and region. They may be out of date, in which case redirects correct them. */
+export class ShardTreeCaches {
   readonly #tries = new Map<string, ShardTreeCache>()
 
   /** Returns the known leaves of each site, in the order of the sites. */
@@ -38,14 +39,14 @@ export class KnownTries {
   #trie(name: string): ShardTreeCache {
     const known = this.#tries.get(name)
     if (known !== undefined) return known
-    if (this.#tries.size >= TRIES_KNOWN_MAX) this.#tries.clear()
+    if (this.#tries.size >= TREES_CACHED_MAX) this.#tries.clear()
     const leaves = new ShardTreeCache()
     this.#tries.set(name, leaves)
     return leaves
   }
 }
 
-/** The known splits of one network in one region. Without any, each root shard counts as a leaf. */
+/** The known splits of one network in one region. Initially, every root shard is assumed to be a leaf. */
 export class ShardTreeCache {
   readonly #splits = new Set<string>()
 
@@ -55,23 +56,24 @@ export class ShardTreeCache {
     return prefix
   }
 
-  /** Adds the splits in an answer. Returns false if all were known. */
+  /** Learns the splits that a redirect reveals. Returns false if all of them were already known. */
   note({ prefix, leaves }: Moved): boolean {
-    let isNews = false
+    let hasChanged = false
     if (this.#splits.size >= DHT_SPLITS_KNOWN_MAX) this.#splits.clear()
     for (const leaf of leaves)
       for (let length = prefix.length; length < leaf.length; length++) {
         const split = leaf.slice(0, length)
         if (this.#splits.has(split)) continue
         this.#splits.add(split)
-        isNews = true
+        hasChanged = true
       }
-    // The shard counts this prefix as a leaf, but splits below it are known. Forget them. Later answers name those that exist.
+    // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them; later redirects will
+    // restore any that exist.
     if (leaves.length === 1 && leaves[0] === prefix && this.#splits.has(prefix)) {
       for (const split of [...this.#splits]) if (split.startsWith(prefix)) this.#splits.delete(split)
-      isNews = true
+      hasChanged = true
     }
-    return isNews
+    return hasChanged
   }
 
   below(prefix: string): string[] {

@@ -21,7 +21,7 @@ export const DHT_REFUSALS = [
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]
 
-/** Why something that a peer or the edge sent was ignored. */
+/** The reason why a message from a peer or the edge was ignored. */
 export type DhtDrop =
   | DropReason
   | 'wrong-key' // another record or block than the wanted one
@@ -30,7 +30,7 @@ export type DhtDrop =
   | 'disagreement' // the edge and the mesh gave different records of one key, and both are valid
 
 /** A request before it is verified. */
-export type DhtQuestion =
+export type DhtRequest =
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   | { readonly kind: 'put'; readonly key: Key; readonly record: Uint8Array }
   | { readonly kind: 'provide'; readonly announcement: Uint8Array }
@@ -42,7 +42,7 @@ export type HashCode = typeof SHA2_256 | typeof BLAKE3
 export const SHA2_256 = 0x12
 export const BLAKE3 = 0x1e
 
-/** A record whose bytes were checked against its key: by its digest, or by its owner's signature. */
+/** Brands a record that has been verified against its key, by digest or by its owner's signature. */
 declare const verified: unique symbol
 export type Verified<T> = T & { readonly [verified]: true }
 
@@ -98,12 +98,12 @@ export interface ProvidedKey {
 
 /** A verified request to a shard. One call carries many. */
 export type ShardRequest =
-  /**
-   * One key may have a value and a signed record. `of` names the wanted one. Without it the answer is the signed record if there is one,
-   * else the value.
-   */
+  /** A key can hold both a value and a signed record, and `of` selects one of them. By default, the signed record is preferred. */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
-  /** `owner`: the peer that showed its pass, or undefined for IPNS. Its quota pays, unless there is a `source` (client-source.ts). */
+  /**
+   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts against the quota of `source` if
+   * there is one (see client-source.ts), and otherwise against the owner's.
+   */
   | {
       readonly kind: 'put'
       readonly record: Verified<StoredRecord>
@@ -130,8 +130,9 @@ export type DhtAnswer =
 export type ShardAnswer = DhtAnswer | Moved
 
 /**
- * `isNew` is false if the stored record still has more than a quarter of the wanted lifetime. Then nothing is written. For `provide`,
- * `kept` is the number of stored keys. For the other keys, a newer list of this peer is stored.
+ * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has more than a quarter of the
+ * requested lifetime left. For `provide`, `kept` counts the accepted keys; the rest are covered by a newer list from the same
+ * peer.
  */
 export interface Stored {
   readonly kind: 'stored'
@@ -140,7 +141,7 @@ export interface Stored {
   readonly kept?: number
 }
 
-/** The shard does not hold the key. `leaves` are the shards below `prefix` that take writes. */
+/** A redirect: the shard does not hold the key. `leaves` lists the shards under `prefix` that accept writes. */
 export interface Moved {
   readonly kind: 'moved'
   readonly prefix: string
@@ -162,4 +163,23 @@ export interface ProviderEntry {
   readonly index: number
   readonly path: Uint8Array
   readonly expiresAtMs: number
+}
+
+/** Returns the time at which a signed record or provider list expires. */
+export function expiryOf(record: { readonly createdMs: number; readonly ttlSeconds: number }): number {
+  return record.createdMs + record.ttlSeconds * 1_000
+}
+
+export function isWrite({ kind }: ShardRequest): boolean {
+  return kind === 'put' || kind === 'provide'
+}
+
+/** Tells whether a read returned at least one record or provider. */
+export function hasResult(answer: ShardAnswer): boolean {
+  if (answer.kind === 'providers') return answer.providers.length > 0
+  return answer.kind === 'closest' ? answer.records.length > 0 : answer.kind === 'record'
+}
+
+export function refusal(reason: DhtRefusal, retryAfterMs = 0): DhtAnswer {
+  return { kind: 'refused', reason, retryAfterMs }
 }

@@ -1,4 +1,5 @@
-// Addresses of Node peers as text, and the line that adds them to an offer or an answer. Browsers ignore that line.
+// Parses and formats the addresses of Node peers, and the SDP attribute that carries them in an offer or answer. Browsers
+// ignore that attribute.
 
 import { isPeerId, type PeerId } from '../core/identity/peer-id.ts'
 import { ADDRESSES_MAX } from './limits.ts'
@@ -12,7 +13,7 @@ export interface Address {
 }
 
 export interface TcpDescription {
-  /** 32 random bytes in hexadecimal. They tie a socket to this attempt. */
+  /** 32 random bytes in hexadecimal, which tie a socket to this connection attempt. */
   readonly token: string
   /** The public address from which the peer dials for a simultaneous open. */
   readonly punch: Address | undefined

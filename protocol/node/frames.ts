@@ -1,8 +1,10 @@
-// Frames on TCP: 1 byte for the kind, 3 for the length, then the payload. README.md says what each kind holds.
+// Framing on TCP connections: one byte for the kind, three for the length, and then the payload. README.md describes each
+// kind.
 
-import { WireError } from '../core/base/bytes.ts'
+import { Reader, WireError } from '../core/base/bytes.ts'
+import { FrameSplitter } from '../core/base/frame-splitter.ts'
 
-/** The position is the first byte of the frame. */
+/** A kind's index in this list is the first byte of its frames. */
 const KINDS = ['control', 'bulk', 'gossip', 'hello', 'chosen', 'introduction', 'relay', 'signal'] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 
@@ -12,37 +14,30 @@ export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
   return Uint8Array.of(KINDS.indexOf(kind), length >>> 16, length >>> 8, length)
 }
 
-/** Cuts a stream into frames. Each payload is a buffer of its own. */
+/** Splits a byte stream into frames. Each payload gets its own buffer. */
 export class FrameReader {
-  /** May change between two frames. */
+  /** The largest payload that is accepted. It may be changed between frames. */
   bytesMax: number
-  readonly #header = new Uint8Array(HEADER_BYTES)
-  #payload: Uint8Array | undefined
-  #filled = 0
+  readonly #splitter = new FrameSplitter(HEADER_BYTES, (header) => this.#frameLength(header))
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax
   }
 
-  /** Throws a WireError at an unknown kind or a frame that is too long. The stream is useless after that. */
+  /**
+   * Yields the frames that the chunk completes. Throws a WireError for an unknown kind or an oversized frame, after which the
+   * stream cannot be used.
+   */
   *read(chunk: Uint8Array): Generator<readonly [TcpFrameKind, Uint8Array]> {
-    for (let at = 0; ; ) {
-      const target = this.#payload ?? this.#header
-      const part = chunk.subarray(at, at + target.length - this.#filled)
-      target.set(part, this.#filled)
-      at += part.length
-      this.#filled += part.length
-      if (this.#filled < target.length) return
-      this.#filled = 0
-      this.#payload = target === this.#header ? new Uint8Array(this.#length()) : undefined
-      if (target !== this.#header) yield [KINDS[this.#header[0] as number] as TcpFrameKind, target]
-    }
+    for (const frame of this.#splitter.push(chunk))
+      yield [KINDS[frame[0] as number] as TcpFrameKind, frame.subarray(HEADER_BYTES)]
   }
 
-  #length(): number {
-    const word = new DataView(this.#header.buffer).getUint32(0)
+  #frameLength(header: Uint8Array): number | undefined {
+    if (header.length < HEADER_BYTES) return undefined
+    const word = new Reader(header).u32()
     const length = word & 0xff_ffff
     if (word >>> 24 >= KINDS.length || length > this.bytesMax) throw new WireError('bad-value')
-    return length
+    return HEADER_BYTES + length
   }
 }

@@ -1,4 +1,5 @@
-// Requests for a TCP port of a router, and its answers: PCP (RFC 6887, section 11) and NAT-PMP (RFC 6886, section 3.3). IPv4 only.
+// Encodes requests to map a TCP port on an IPv4 router, and decodes the responses, for PCP (RFC 6887, section 11) and NAT-PMP
+// (RFC 6886, section 3.3).
 
 export const GATEWAY_PORT = 5_351
 export const PCP_NONCE_BYTES = 12
@@ -9,9 +10,9 @@ export interface MappingRequest {
   readonly port: number
   /** The public port that we would like. */
   readonly publicPort: number
-  /** 0 removes the mapping. */
+  /** The requested lifetime. Zero removes the mapping. */
   readonly seconds: number
-  /** PCP needs the same one to renew or remove a mapping. */
+  /** PCP requires the same nonce to renew or remove a mapping. */
   readonly nonce: Uint8Array
 }
 
@@ -22,7 +23,7 @@ export interface Lease {
 
 export interface MappingProtocol {
   encode(request: MappingRequest): Uint8Array
-  /** Returns undefined if the datagram is no answer to this request. */
+  /** Returns undefined if the datagram is not a response to this request. */
   decode(answer: Uint8Array, request: MappingRequest): Lease | 'refused' | undefined
 }
 

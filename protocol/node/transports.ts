@@ -1,8 +1,8 @@
-// The choice of transport by the kinds of two peers. A link starts on the relay, and moves to the first transport that connects.
-//
-// The session encrypts every transport in the same way, so no fallback is weaker. QUIC goes before TCP when Node ships it.
+// Chooses the transports to try between two peers. A link starts on the relay and moves to the first transport that connects.
+// The session encrypts all transports in the same way, so falling back never weakens security. QUIC should be tried before TCP
+// once Node ships it.
 
-/** `tcp`: one peer dials an address of the other. `tcp-punched`: both dial at once through their NATs. */
+/** With `tcp`, one peer dials the other's address. With `tcp-punched`, both dial at the same time to get through their NATs. */
 export type Transport = 'tcp' | 'tcp-punched' | 'webrtc' | 'relay'
 
 export const TRANSPORTS = {
@@ -12,7 +12,7 @@ export const TRANSPORTS = {
   'node-node': ['tcp', 'tcp-punched', 'webrtc', 'relay'],
 } as const satisfies Record<string, readonly Transport[]>
 
-/** A Node peer without TCP counts as a browser. */
+/** The transports that a peer supports. A Node peer without TCP is treated like a browser. */
 export interface Abilities {
   readonly tcp: boolean
   readonly webrtc: boolean

@@ -1,10 +1,10 @@
-// An attacker invents peers and regions, so that the edge recommends them. An honest peer announces itself too.
+// An attacker invents peers and regions in order to be recommended by the edge, while an honest peer also announces itself.
 
 import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
-import { rootOf } from '../../protocol/dht/shard-name.ts'
+import { rootOf } from '../../protocol/dht/key-space.ts'
 import { ask, newAddress } from '../core/gate-requests.edge.ts'
 import { deployedWith } from '../core/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
@@ -30,16 +30,16 @@ async function recommended(network: string) {
   return Object.fromEntries(peers.map(({ id, region }) => [id, region]))
 }
 
-it('announcement: needs the pass of the peer that signed it', async () => {
+it('accepts an announcement only with the pass of the peer that signed it', async () => {
   const [attacker, invented, honest] = [await newPeer(), await newPeer(), await newPeer()]
   expect(await announce('invented', invented, { as: attacker })).toBe('wrong-key')
   expect(await announce('invented', honest)).toBe('stored')
   expect(await recommended('invented')).toEqual({ [peerIdText(honest.id)]: 'weur' })
 })
 
-it('announcement: counts against the quota of its address, whatever pass it has', () =>
+it('charges announcements to the quota of their IP address, whichever pass they use', () =>
   deployedWith({ DHT_ADDRESS_RECORDS: 1 }, async () => {
-    // Two of 17 peers share one of the 16 shards.
+    // With 17 peers and 16 shards, at least two peers share a shard.
     const peers = await Promise.all(Array.from({ length: 17 }, newPeer))
     const shards = peers.map(({ id }) => peers.filter((other) => rootOf(other.id) === rootOf(id)))
     const [first, second] = shards.find(({ length }) => length > 1) as [Identity, Identity]
@@ -49,7 +49,7 @@ it('announcement: counts against the quota of its address, whatever pass it has'
     expect(await announce('quota', second)).toBe('stored')
   }))
 
-it('peer sample: has the region that the edge saw, not the one that the peer claims', async () => {
+it('samples peers by the region that the edge observed, not the one they claim', async () => {
   const [liar, honest] = [await newPeer(), await newPeer()]
   await announce('regions', liar, { cf: APAC })
   await announce('regions', honest)
@@ -59,7 +59,7 @@ it('peer sample: has the region that the edge saw, not the one that the peer cla
   })
 })
 
-it('providers: are near if the edge saw them in the region, not if they claim it', async () => {
+it('ranks providers by the region that the edge observed, not the one they claim', async () => {
   const [liar, honest, key] = [await newPeer(), await newPeer(), randomBytes(32)]
   for (const [peer, region, cf] of [
     [liar, 'weur', APAC],

@@ -1,9 +1,9 @@
-// The client adds its mesh node and its edges to the application's announcement, as far as they fit.
+// The client adds its node id and its edges to the application's announcement, if there is room for them.
 
 import { describe, expect, it } from 'vitest'
 import type { Edge } from '../../client/core/edge/edge.ts'
 import { ownEdges } from '../../client/core/host/edge-directory.ts'
-import { announcementOf } from '../../client/dht/announcement.ts'
+import { announcementOf } from '../../client/dht/dht.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 
@@ -21,8 +21,8 @@ function leaving(bytes: number) {
   return { ...SAID, addresses, rooms: rooms.filter(Boolean) }
 }
 
-describe('client announcement: node and edges', () => {
-  it('client announcement: includes the node and the edges if they fit', () => {
+describe('fields that the client adds to an announcement', () => {
+  it('includes the node and the edges if they fit', () => {
     expect(tryDecodeAnnouncement(announcementOf(SAID, OURS))).toEqual({ ...SAID, ...OURS })
     for (const [room, parts] of [
       [200, ['edges', 'node']],
@@ -43,8 +43,8 @@ describe('client announcement: node and edges', () => {
   })
 })
 
-describe('client announcement: edges', () => {
-  it('client announcement: lists the edge in use and the configured ones, unless their URL has a path', () => {
+describe('edges in an announcement', () => {
+  it('include the current edge and the configured ones, except for URLs with a path', () => {
     const at = (url: string) => ({ url: new URL(url) }) as Edge
     const named = [at('https://named/'), at('https://x/below/')]
     expect(ownEdges({ current: at('https://used/'), named })).toEqual(['https://used/', 'https://named/'])

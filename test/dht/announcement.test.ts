@@ -21,13 +21,13 @@ const said = (fields: object) => tryDecodeAnnouncement(utf8(JSON.stringify(field
 const PLAIN = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 
 describe('announcement', () => {
-  it('announcement: is encoded as this JSON', () => {
+  it('encodes to the expected JSON', () => {
     expect(new TextDecoder().decode(encodeAnnouncement(FULL))).toBe(
       '{"addresses":["wss://edge.example/v1","waypost:peer"],"capabilities":["relay","mesh/1"],"rooms":["lobby","Zimmer 7"],"mailbox":true,"region":"weur","node":{"era":2976,"proof of work":"AAEC_w"}}',
     )
   })
 
-  it('announcement: decodes to what was encoded', () => {
+  it('survives a round trip', () => {
     const letters = (pattern: RegExp) => fc.array(fc.stringMatching(pattern), { maxLength: 4 })
     const announcements = fc.record(
       {
@@ -54,7 +54,7 @@ describe('announcement', () => {
     )
   })
 
-  it('announcement: accepts unknown fields and extra whitespace', () => {
+  it('accepts unknown fields and extra whitespace', () => {
     expect(said({ later: { a: [1] }, ...PLAIN, node: undefined, __proto__: null })).toEqual(PLAIN)
     expect(tryDecodeAnnouncement(utf8(` ${JSON.stringify({ ...PLAIN, more: 1 }, undefined, 2)}\n`))).toEqual(
       PLAIN,
@@ -119,7 +119,7 @@ describe('announcement', () => {
     expect(said({ ...PLAIN, ...fields })).toBeUndefined()
   })
 
-  it('announcement: has at most 2 KiB', () => {
+  it('is limited to 2 KiB', () => {
     const bytes = utf8(JSON.stringify({ ...PLAIN, more: '' }))
     const padded = (length: number) => said({ ...PLAIN, more: long(length - bytes.length) })
     expect(padded(2_048)).toEqual(PLAIN)
@@ -129,7 +129,7 @@ describe('announcement', () => {
     expect(() => encodeAnnouncement({ ...FULL, region: 'no letter' })).toThrow(RangeError)
   })
 
-  it('announcement: rejects anything but a JSON object', () => {
+  it('rejects anything but a JSON object', () => {
     for (const text of ['', '[]', 'null', '1', '"a"', '{', '[[[[', '\ufeff{}'.padEnd(9), '['.repeat(2_048)])
       expect(tryDecodeAnnouncement(utf8(text))).toBeUndefined()
     expect(tryDecodeAnnouncement(Uint8Array.of(0x7b, 0xff, 0x7d))).toBeUndefined()

@@ -1,9 +1,10 @@
-// Malicious edges and providers. Their answers are counted as drops and never returned as data. Content still arrives while an
-// honest peer has it.
+// Tests the client against malicious edges and providers. Their answers must be counted as drops and never returned as data,
+// and content must still arrive as long as one honest peer has it.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { BLOCK_CHUNK_BYTES } from '../../client/dht/unixfs.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { BLOCK_CHUNK_BYTES, EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/content-limits.ts'
+import { EXCHANGE_STALL_MS, EXCHANGE_WINDOW } from '../../protocol/dht/block-exchange/machine.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -23,7 +24,7 @@ afterEach(() => {
   globalThis.fetch = realFetch
 })
 
-/** From now on, answers of the edge's DHT pass through `lie`. */
+/** Routes all further responses from the edge's DHT through `lie`. */
 function edgeLies(lie: (path: string, real: () => Promise<Response>) => Promise<Response>): void {
   globalThis.fetch = (input, init) => {
     const url = new URL(String(input instanceof Request ? input.url : input))
@@ -44,7 +45,7 @@ const connects = () => openPeer(edge.url)
 const drops = ({ waypost }: DhtPeer) => reportOf(waypost).drops
 
 describe('a malicious edge', () => {
-  it('malicious edge: cannot change a value', async () => {
+  it('cannot change a value', async () => {
     const [alice, bob] = [await connects(), await connects()]
     const cid = await alice.dht.put(noise(100))
     edgeLies(altered(flipped(50)))
@@ -65,7 +66,7 @@ describe('a malicious edge', () => {
     expect(drops(bob)).toEqual({ [why]: 1 })
   })
 
-  it("malicious edge: cannot return another peer's name, or another name of the same peer", async () => {
+  it("cannot return another peer's name, or another name of the same peer", async () => {
     const [alice, mallory, bob] = [await connects(), await connects(), await connects()]
     await mallory.dht.publish('name', 'mine')
     await alice.dht.publish('other', 'mine too')
@@ -91,7 +92,7 @@ describe('a malicious edge', () => {
     expect(drops(bob)).toEqual({ 'wrong-key': 2 })
   })
 
-  it('malicious edge: its old value is overruled by the newer one that the client saw', async () => {
+  it('cannot roll a name back to an older value than the client has seen', async () => {
     const [alice, bob] = [await connects(), await connects()]
     await alice.dht.publish('name', 'before')
     let old: Response | undefined
@@ -111,7 +112,7 @@ describe('a malicious edge', () => {
     expect(drops(bob).stale).toBeGreaterThan(0)
   })
 
-  it('malicious edge: cannot invent providers, and honest entries of the same answer are used', async () => {
+  it('cannot invent providers, while honest entries in the same answer are still used', async () => {
     const [alice, carol, bob] = [await connects(), await connects(), await connects()]
     const cid = 'bafkreifzjut3te7nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e'
     const { expiresAt } = await alice.dht.provide(cid)
@@ -140,7 +141,7 @@ describe('a malicious edge', () => {
     expect(await codeOf(bob.dht.providers(cid))).toBe('unverified')
   })
 
-  it('malicious edge: cannot return the providers of other content', async () => {
+  it('cannot return the providers of other content', async () => {
     const [alice, bob] = [await connects(), await connects()]
     const [one, other] = [
       'bafkreicysg23kiwv34eg2d7qweipxwosdo2py4ldv42nbauguluen5v6am',
@@ -171,7 +172,7 @@ describe('a malicious edge', () => {
     if (code === 'not-allowed') expect(error).toMatchObject({ cause: 'over-quota' })
   })
 
-  it('busy edge: is asked again after the time it names', async () => {
+  it('is retried after the delay that it asks for when it is busy', async () => {
     const [alice, bob] = [await connects(), await connects()]
     await alice.dht.publish('name', 'patience')
     let asked = 0
@@ -207,7 +208,7 @@ describe('a malicious provider', () => {
     expect(drops(bob)[why]).toBe(1)
   })
 
-  it('malicious provider: causes an error and returns no data if it is the only one', async () => {
+  it('causes an error rather than bad data if it is the only provider', async () => {
     const room = newRoom()
     const bob = await connects()
     await bob.waypost.join(room)
@@ -217,13 +218,13 @@ describe('a malicious provider', () => {
     expect(drops(bob)).toEqual({ 'wrong-key': 1 })
   })
 
-  it('provider without the content: is skipped', async () => {
+  it('is skipped if it does not have the content', async () => {
     const { room, bob, cid } = await provided()
     await liar(edge.url, room, cid, () => Uint8Array.of(3))
     expect(same(await bob.dht.get(cid), content)).toBe(true)
   })
 
-  it('silent provider: delays the content by one timeout at most', { tags: ['slow'] }, async () => {
+  it('delays the download by at most one timeout if it stays silent', { tags: ['slow'] }, async () => {
     const { room, bob, cid } = await provided()
     const { asked } = await liar(edge.url, room, cid, () => undefined)
     const startMs = performance.now()
@@ -232,7 +233,7 @@ describe('a malicious provider', () => {
     expect(performance.now() - startMs).toBeLessThan(2 * EXCHANGE_STALL_MS)
   })
 
-  it('provider that leaves during the transfer: is replaced by another', async () => {
+  it('is replaced by another provider if it leaves during the transfer', async () => {
     const { room, alice, bob, cid } = await provided()
     const carol = await connects()
     await carol.waypost.join(room)

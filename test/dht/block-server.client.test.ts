@@ -1,10 +1,9 @@
-// The block server: limits for each peer and for all, eviction of idle streams, and bad frames.
+// Tests the block server's per-peer and total stream limits, its eviction of idle streams, and its handling of bad frames.
 
 import { describe, expect, it } from 'vitest'
-import { BlockServer } from '../../client/dht/block-server.ts'
+import { BlockServer, STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { AnswerReader, type BlockAnswer, encodeWant } from '../../protocol/dht/block-exchange/frames.ts'
-import { SERVED_MAX, SERVED_OF_PEER_MAX } from '../../protocol/dht/content-limits.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 
 const digest = (n: number) => new Uint8Array(32).fill(n)
@@ -55,7 +54,7 @@ async function answers({ reader }: End, count: number): Promise<readonly BlockAn
 }
 
 describe('block server', () => {
-  it('block server: answers in the order of the requests, also for missing blocks', async () => {
+  it('answers in request order, including for missing blocks', async () => {
     const { drops, all } = serving(async (n) => (n === 2 ? undefined : new Uint8Array(n)))
     const { stream, end } = pair('a')
     all.take(stream)
@@ -70,7 +69,7 @@ describe('block server', () => {
     expect(drops).toEqual([])
   })
 
-  it('block server: resets a stream that sends an undecodable request', async () => {
+  it('resets a stream that sends an undecodable request', async () => {
     const { drops, all } = serving(async () => undefined)
     const { stream, end } = pair('a')
     all.take(stream)
@@ -79,18 +78,18 @@ describe('block server', () => {
     expect(drops).toEqual(['malformed'])
   })
 
-  it(`block server: serves at most ${SERVED_OF_PEER_MAX} streams of one peer`, () => {
+  it(`serves at most ${STREAMS_PER_PEER_MAX} streams of one peer`, () => {
     const { drops, all } = serving(async () => undefined)
-    const ends = Array.from({ length: SERVED_OF_PEER_MAX + 1 }, () => pair('a'))
+    const ends = Array.from({ length: STREAMS_PER_PEER_MAX + 1 }, () => pair('a'))
     for (const { stream } of ends) all.take(stream)
-    expect(ends.map(({ end }) => end.resets)).toEqual([...Array(SERVED_OF_PEER_MAX).fill(0), 1])
+    expect(ends.map(({ end }) => end.resets)).toEqual([...Array(STREAMS_PER_PEER_MAX).fill(0), 1])
     expect(drops).toEqual(['rate-limited'])
   })
 
-  it('block server: if there are too many streams, resets the one that was idle longest and waits for no block', async () => {
+  it('resets the longest-idle stream when there are too many, but never one that is waiting for a block', async () => {
     // The first two wait for a block. The third got an answer. The fourth never sent a request.
     const { drops, all } = serving((n) => (n === 1 ? new Promise(() => {}) : Promise.resolve(undefined)))
-    const ends = Array.from({ length: SERVED_MAX }, (_, i) => pair(`peer ${i}`))
+    const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
     for (const { stream } of ends) all.take(stream)
     for (const at of [0, 1]) await ends[at]?.end.writer.write(want(1))
     const third = ends[2]?.end as End

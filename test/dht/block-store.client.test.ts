@@ -1,15 +1,14 @@
-// The store of blocks that a client provides, and the sequence numbers that it remembers.
+// Tests the client's persistent stores for content blocks and for sequence numbers.
 
 import { describe, expect, it } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
-import { BlockStore } from '../../client/dht/block-store.ts'
+import { BlockStore, COMMIT_BYTES, STORED_BYTES_MAX } from '../../client/dht/block-store.ts'
 import { type ContentAddress, RAW, sha256Cid, tryAddress } from '../../client/dht/cids.ts'
-import { SequenceStore } from '../../client/dht/sequence-store.ts'
+import { SEQUENCES_PER_PAGE_MAX, SequenceStore } from '../../client/dht/sequence-store.ts'
 import type { Block, FileTree } from '../../client/dht/unixfs.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { KEPT_BYTES_MAX, KEPT_COMMIT_BYTES, SEEN_OF_PAGE_MAX } from '../../protocol/dht/content-limits.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
 const never = new AbortController().signal
@@ -32,7 +31,7 @@ const namesIn = async (storage: Storage, folder: string) => (await storage.list(
 const has = async (kept: BlockStore, { address }: Block) => (await kept.get(address.block)) !== undefined
 
 describe('block store', () => {
-  it('block store: keeps content until it expires, also after a restart', async () => {
+  it('keeps content until it expires, even across a restart', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const content = await tree(1, 2, 3)
@@ -45,7 +44,7 @@ describe('block store', () => {
     expect(await storage.list('')).toEqual([])
   })
 
-  it('block store: contents share equal blocks, which stay while one content needs them', async () => {
+  it('stores a shared block once, and keeps it while any content refers to it', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const [one, two] = [await tree(1, 2, 3), await tree(2, 3, 4)]
@@ -59,7 +58,7 @@ describe('block store', () => {
     await kept.forget(two.root)
   })
 
-  it('block store: keeping content again extends its time, and stores it once', async () => {
+  it('extends the lifetime of content that is stored again, without duplicating it', async () => {
     const kept = await BlockStore.open(memoryStorage(), () => NOW_MS)
     const content = await tree(1, 2)
     await kept.keep(content, LATER_MS, never)
@@ -68,16 +67,16 @@ describe('block store', () => {
     expect(kept.contents.map(({ untilMs }) => untilMs)).toEqual([LATER_MS + 5])
   })
 
-  it('block store: refuses content that does not fit before writing it, and accepts it after other content is deleted', async () => {
+  it('refuses content that does not fit before writing it, and accepts it after other content is deleted', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const large = async (from: number, count: number): Promise<FileTree> => {
       const blocks = await Promise.all(Array.from({ length: count }, (_, i) => block(from + i, 2 ** 20)))
       return { root: (blocks.at(-1) as Block).address, blocks }
     }
-    const half = await large(0, KEPT_BYTES_MAX / 2 ** 21)
+    const half = await large(0, STORED_BYTES_MAX / 2 ** 21)
     await kept.keep(half, LATER_MS, never)
-    const more = await large(1_000, KEPT_BYTES_MAX / 2 ** 21 + 1)
+    const more = await large(1_000, STORED_BYTES_MAX / 2 ** 21 + 1)
     await expect(kept.keep(more, LATER_MS, never)).rejects.toMatchObject({ code: 'too-large' })
     expect(kept.contents).toHaveLength(1)
     expect(await namesIn(storage, 'block/')).toHaveLength(half.blocks.length)
@@ -85,7 +84,7 @@ describe('block store', () => {
     await kept.keep(more, LATER_MS, never)
   })
 
-  it('block store: deletes content that was written in part, at once or when the store is opened again', async () => {
+  it('deletes partly written content, either immediately or when the store is reopened', async () => {
     for (const isDead of [false, true]) {
       const storage = memoryStorage()
       const blocks = await Promise.all(Array.from({ length: 10 }, (_, i) => block(i, 2 ** 20)))
@@ -101,7 +100,7 @@ describe('block store', () => {
       const kept = await BlockStore.open(failing, () => NOW_MS)
       await expect(kept.keep(content, LATER_MS, never)).rejects.toThrow('the disk is full')
       const left = await namesIn(storage, 'block/')
-      expect(left).toHaveLength(isDead ? KEPT_COMMIT_BYTES / 2 ** 20 : 0)
+      expect(left).toHaveLength(isDead ? COMMIT_BYTES / 2 ** 20 : 0)
       expect((await BlockStore.open(storage, () => NOW_MS)).contents).toEqual([])
       expect(await storage.list('')).toEqual([])
     }
@@ -109,7 +108,7 @@ describe('block store', () => {
 })
 
 describe('two tabs of one identity', () => {
-  it('block store: two tabs share contents and blocks', async () => {
+  it('share their stored content and blocks', async () => {
     const storage = memoryStorage()
     const [one, other] = [await BlockStore.open(storage), await BlockStore.open(storage)]
     const [first, second] = [await tree(1, 2), await tree(2, 3)]
@@ -120,7 +119,7 @@ describe('two tabs of one identity', () => {
     expect(other.contents.map(({ root }) => root.cid.toString())).toEqual([first.root.cid.toString()])
   })
 
-  it('sequence store: two tabs keep the highest sequence that either has seen', async () => {
+  it('keep the highest sequence number that either has seen', async () => {
     const storage = memoryStorage()
     const [one, other] = [new SequenceStore(storage), new SequenceStore(storage)]
     const key = new Uint8Array(32)
@@ -142,7 +141,7 @@ describe('sequence store', () => {
     return bytes
   }
 
-  it("sequence store: keeps the highest sequence of each key across restarts, and the owner's separately", async () => {
+  it('keeps the highest sequence number of each key across restarts, and stores our own separately', async () => {
     const storage = memoryStorage()
     const seen = new SequenceStore(storage)
     await Promise.all([5n, 9n, 7n].map((sequence) => seen.note('seen', key(1), sequence)))
@@ -153,12 +152,12 @@ describe('sequence store', () => {
     expect(await again.sequence('seen', key(2))).toBeUndefined()
   })
 
-  it('sequence store: is bounded, and deletes the entry that was used longest ago', async () => {
+  it('evicts the least recently used entry when it is full', async () => {
     const storage = memoryStorage()
     const seen = new SequenceStore(storage)
-    for (let n = 0; n < SEEN_OF_PAGE_MAX; n++) await seen.note('seen', key(n), 1n)
+    for (let n = 0; n < SEQUENCES_PER_PAGE_MAX; n++) await seen.note('seen', key(n), 1n)
     await seen.note('seen', key(0), 1n)
-    await seen.note('seen', key(SEEN_OF_PAGE_MAX), 1n)
+    await seen.note('seen', key(SEQUENCES_PER_PAGE_MAX), 1n)
     expect(await seen.sequence('seen', key(0))).toBe(1n)
     expect(await seen.sequence('seen', key(1))).toBeUndefined()
   })

@@ -11,7 +11,7 @@ import { announces, newPeer, putRecord } from './http.edge.ts'
 const bootstrap = async (query = '') => (await ask(`/v1/bootstrap${query}`)).body
 
 describe('bootstrap', () => {
-  it('bootstrap: returns announced peers if the request asks for them', async () => {
+  it('returns announced peers if the request asks for them', async () => {
     expect('peers' in (await bootstrap())).toBe(false)
     const peer = await newPeer()
     const { key, bytes } = await announces(peer)
@@ -20,7 +20,7 @@ describe('bootstrap', () => {
     expect(peers.map(({ id, region }) => [id, region])).toEqual([[peerIdText(peer.id), 'weur']])
   })
 
-  it('bootstrap: refreshes its sample of peers once in a while, not for each request', async () => {
+  it('caches its peer sample instead of refreshing it for every request', async () => {
     const network = '?network=sampled&peers=1'
     const nowMs = Date.now()
     const clock = vi.spyOn(Date, 'now').mockReturnValue(nowMs)
@@ -42,7 +42,7 @@ describe('bootstrap', () => {
 })
 
 describe('peer sample', () => {
-  it('peer sample: has one peer of each region before a second one of any', () => {
+  it('picks peers round-robin across regions', () => {
     const peers = ['a', 'a', 'a', 'a', 'a', 'b', 'c'].map((region, i) => ({ id: `${i}`, region, record: '' }))
     for (let i = 0; i < 20; i++) {
       const regions = diverse(peers, 4).map(({ region }) => region)

@@ -1,4 +1,4 @@
-// Size limits of DHT records. The encoder refuses larger ones, and so does the decoder.
+// Tests the size limits of DHT records, which both the encoder and the decoder enforce.
 
 import { describe, expect, it } from 'vitest'
 import { MESSAGE_BYTES_MAX } from '../../protocol/core/wire/limits.ts'
@@ -8,7 +8,6 @@ import {
   DHT_PROVIDED_KEYS_MAX,
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
-import { encodeIpns, IPNS_RECORD_BYTES_MAX } from '../../protocol/dht/records/ipns.ts'
 import {
   encodeList,
   encodeProvidedKey,
@@ -18,15 +17,23 @@ import {
   readProvidedKey,
   readProvidedList,
 } from '../../protocol/dht/records/provider-list.ts'
-import { RECORD_BYTES_MAX, readRecord, recordBytesMax } from '../../protocol/dht/records/record.ts'
+import {
+  encodeIpns,
+  encodeValue,
+  IPNS_RECORD_BYTES_MAX,
+  RECORD_BYTES_MAX,
+  readRecord,
+  recordBytesMax,
+  VALUE_HEAD_BYTES,
+  VALUE_RECORD_BYTES_MAX,
+} from '../../protocol/dht/records/record.ts'
 import { SIGNED_RECORD_BYTES_MAX, type SignedTerms } from '../../protocol/dht/records/signed-record.ts'
-import { encodeValue, VALUE_HEAD_BYTES, VALUE_RECORD_BYTES_MAX } from '../../protocol/dht/records/value.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 import { hex } from '../core/crypto/golden.ts'
 import { filled, headOf, signedOf, TERMS } from './layouts.ts'
 
 describe('record limits', () => {
-  it('record limits: the largest value and its request fit into one message', () => {
+  it('let the largest value fit in one message together with its request', () => {
     const largest = encodeValue({ code: SHA2_256, ttlSeconds: 60, value: filled(DHT_VALUE_BYTES_MAX, 0) })
     expect(largest.length).toBe(VALUE_RECORD_BYTES_MAX)
     expect(readRecord(largest)?.kind).toBe('value')
@@ -39,7 +46,7 @@ describe('record limits', () => {
     expect(RECORD_BYTES_MAX).toBe(VALUE_RECORD_BYTES_MAX)
   })
 
-  it('record limits: equal the size of the largest record of each kind', () => {
+  it('equal the size of the largest record of each kind', () => {
     const most = { ...TERMS, value: filled(DHT_NAME_BYTES_MAX, 1), salt: filled(64, 1) }
     const name = signedOf({ kind: 'name', ...most })
     expect(name.length).toBe(SIGNED_RECORD_BYTES_MAX.name)
@@ -95,7 +102,7 @@ describe('record limits', () => {
     expect(readRecord(bytes)).toBeUndefined()
   })
 
-  it('record limits: a salt or value above its limit is refused, even if all its bytes are there', () => {
+  it('reject an oversized salt or value even if the record is complete', () => {
     const whole = new Uint8Array(bare.length + 5_000)
     const padded = (at: number, claim: readonly number[], length: number) => {
       whole.set(bare.subarray(0, at))
@@ -109,13 +116,13 @@ describe('record limits', () => {
     expect(padded(AT.value, [0x10, 0x01], 4_097)).toBeUndefined()
   })
 
-  it('record limits: a value with an unknown hash function is refused', () => {
+  it('reject a value with an unknown hash function', () => {
     expect(readRecord(Uint8Array.of(1, 0x11, 0, 0, 0, 60))).toBeUndefined()
     expect(readRecord(Uint8Array.of(1, 0x12, 0, 0, 0, 60))?.kind).toBe('value')
     expect(VALUE_HEAD_BYTES).toBe(6)
   })
 
-  it('record limits: IPNS names and records are refused if they are empty or too long', () => {
+  it('reject IPNS names and records that are empty or too long', () => {
     expect(readRecord(Uint8Array.of(3, 0, 1))).toBeUndefined()
     expect(readRecord(Uint8Array.of(3, 1, 1))).toBeUndefined()
     expect(readRecord(Uint8Array.from([3, 65, ...filled(65, 1), 1]))).toBeUndefined()
@@ -134,7 +141,7 @@ describe('limits of provider lists', () => {
   const withTerms = (more: Partial<typeof terms>) => headOf({ ...terms, ...more })
   const [low, high] = [filled(32, 1), filled(32, 2)]
 
-  it('provider list: the limits equal the size of the largest list', () => {
+  it('equal the size of the largest list', () => {
     const head = withTerms({ region: 'abcdefghijklmnop', count: DHT_PROVIDED_KEYS_MAX })
     expect(head.length).toBe(PROVIDED_HEAD_BYTES_MAX)
     const keys = Array.from({ length: DHT_PROVIDED_KEYS_MAX }, (_, i) =>
@@ -145,7 +152,7 @@ describe('limits of provider lists', () => {
     expect(readProvidedList(list)?.keys.length).toBe(DHT_PROVIDED_KEYS_MAX)
   })
 
-  it('provider list: its keys are sorted, and each occurs once', () => {
+  it('require keys to be sorted and unique', () => {
     expect(readProvidedList(encodeList(withTerms({}), [low, high]))?.keys.map(hex)).toEqual([
       hex(low),
       hex(high),
@@ -183,7 +190,7 @@ describe('limits of provider lists', () => {
     expect(readProvidedHead(bytes)).toBeUndefined()
   })
 
-  it('provider list: the decoder refuses a region with other characters than letters', () => {
+  it('reject a region that contains anything but letters', () => {
     const bytes = withTerms({ region: 'weur' })
     for (const letter of [0x20, 0x2d, 0x31, 0x5b, 0x60, 0x7b, 0xc3, 0xff]) {
       bytes[20] = letter
@@ -191,7 +198,7 @@ describe('limits of provider lists', () => {
     }
   })
 
-  it('provider list: a key has an index below the count, and a path of whole hashes with a limited length', () => {
+  it('require an index below the count, and a bounded path made of whole hashes', () => {
     const one = (index: number, path: Uint8Array) =>
       readProvidedKey(Uint8Array.from([...withTerms({}), ...low, 0, index, ...path]))
     expect(one(1, filled(32, 0))).toBeDefined()

@@ -1,4 +1,4 @@
-// Clients that use the DHT. Each is closed when its test is over.
+// Opens clients that use the DHT, and closes them when the test ends.
 
 import { type Dht, openDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'

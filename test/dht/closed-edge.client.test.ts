@@ -1,4 +1,4 @@
-// The DHT at an edge that requires tokens.
+// Tests the DHT on an edge that requires tokens.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Tokens } from '../../client/core/edge/tokens.ts'
@@ -9,7 +9,7 @@ import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
-it('closed edge: serves the DHT only to users with the right', async () => {
+it('serves the DHT only to users whose token grants the dht right', async () => {
   const edge = await LocalEdge.start({ vars: CLOSED })
   onTestFinished(() => edge.stop())
   const dhtWith = async (right: 'dht' | 'join') =>
@@ -22,7 +22,7 @@ it('closed edge: serves the DHT only to users with the right', async () => {
   expect(await (await fetch(`${edge.url}/v1/bootstrap?peers=1`)).json()).not.toHaveProperty('peers')
 })
 
-it('closed edge: renewals stop asking for tokens that it rejects, until a call of the application succeeds', {
+it('stops requesting tokens for renewals after a rejection, until an application call succeeds', {
   tags: ['slow'],
 }, async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })

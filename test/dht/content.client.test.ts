@@ -1,4 +1,4 @@
-// Content as UnixFS blocks: its CIDs are those of IPFS tools, and trees of other tools can be read.
+// Tests that content gets the same UnixFS blocks and CIDs as with IPFS tools, and that trees built by other tools can be read.
 
 import { encode as encodeNode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
@@ -8,13 +8,12 @@ import { balanced } from 'ipfs-unixfs-importer/layout'
 import { CID } from 'multiformats/cid'
 import { describe, expect, it } from 'vitest'
 import { type ContentAddress, contentAddressOf, DAG_PB, RAW, sha256Cid } from '../../client/dht/cids.ts'
-import { readDag } from '../../client/dht/dag-reader.ts'
-import { type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
+import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
+import { BLOCK_CHUNK_BYTES, type Block, buildTree, NODE_LINKS, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
-import { BLOCK_CHUNK_BYTES, CONTENT_BYTES_MAX, NODE_LINKS } from '../../protocol/dht/content-limits.ts'
 import { noise } from './random-content.ts'
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
@@ -78,7 +77,7 @@ describe('buildTree()', () => {
     ['a full node', NODE_LINKS * K],
     ['a full node and a byte', NODE_LINKS * K + 1],
     ['three nodes', 2 * NODE_LINKS * K + 7],
-  ])('buildTree(): gives %s the same CID and blocks as IPFS tools', async (_, length) => {
+  ])('gives %s the same CID and blocks as IPFS tools', async (_, length) => {
     const bytes = noise(length)
     const [mine, other] = [await ours(bytes), await theirs(bytes)]
     expect(mine.root.cid.toString()).toBe(other.cid.toString())
@@ -87,12 +86,12 @@ describe('buildTree()', () => {
     expect(Buffer.compare(read, bytes)).toBe(0)
   })
 
-  it('buildTree(): gives empty content its well-known CID', async () => {
+  it('gives empty content its well-known CID', async () => {
     const { root } = await ours(new Uint8Array())
     expect(root.cid.toString()).toBe('bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku')
   })
 
-  it('buildTree(): stops when the signal fires', async () => {
+  it('stops when the signal fires', async () => {
     const stop = new AbortController()
     const told: number[] = []
     const cutting = buildTree(
@@ -117,7 +116,7 @@ describe('readDag()', () => {
       Links: parts.map(([{ cid }, size]) => ({ Name: '', Tsize: size, Hash: cid })),
     })
 
-  it('readDag(): reads trees with bytes in nodes, leaves that are nodes, and repeated blocks', async () => {
+  it('reads trees with data in inner nodes, non-raw leaves and repeated blocks', async () => {
     const shelf = new Shelf()
     const leaf = await shelf.node(RAW, Uint8Array.of(1, 2, 3))
     const old = await shelf.node(DAG_PB, file([], Uint8Array.of(4, 5)))
@@ -142,7 +141,7 @@ describe('readDag()', () => {
     expect([...(await shelf.read(root))]).toEqual([1, 2, 3, 9, 1, 2, 3, 4, 5, 1, 2, 3])
   })
 
-  it('readDag(): fetches a repeated block once', async () => {
+  it('fetches a repeated block once', async () => {
     const { root, blocks } = await ours(new Uint8Array(40 * K))
     const shelf = new Shelf().put(blocks)
     expect((await shelf.read(root)).length).toBe(40 * K)
@@ -206,7 +205,7 @@ describe('readDag()', () => {
     expect(await failing(make)).toBe(code)
   })
 
-  it('readDag(): reports progress, and stops when the signal fires', async () => {
+  it('reports progress, and stops when the signal fires', async () => {
     const bytes = noise(100 * K)
     const { root, blocks } = await ours(bytes)
     const shelf = new Shelf().put(blocks)

@@ -1,4 +1,4 @@
-// The DHT between browsers: names, and files that peers fetch from each other over their links.
+// Tests names and peer-to-peer file transfers between real browsers.
 
 // @module-tag slow
 
@@ -29,7 +29,7 @@ async function joins(room: string): Promise<PageClient> {
 const streamsOf = async (peer: PageClient) => (await peer.report()).links.map(({ streams }) => streams)
 
 describe('DHT between two browsers', () => {
-  it('DHT: a name resolves to what its owner published', async () => {
+  it('resolves a name to what its owner published', async () => {
     const [alice, bob] = await Promise.all([joins('names'), joins('names')])
     const published = await alice.page.evaluate(() =>
       sdk.openDht(tab.waypost).publish('profile', 'I am here'),
@@ -42,7 +42,7 @@ describe('DHT between two browsers', () => {
     expect(published.sequence).toBe(1n)
   })
 
-  it('DHT: 8 MB arrive over the direct link, verified', async () => {
+  it('transfers and verifies 8 MB over a direct link', async () => {
     const [alice, bob] = [await joins('file'), await joins('file')]
     await Promise.all([alice.reaches(bob, 'direct'), bob.reaches(alice, 'direct')])
     const { cid, digest } = await puts(alice)
@@ -56,7 +56,7 @@ describe('DHT between two browsers', () => {
     await expect.poll(() => streamsOf(alice)).toEqual([0])
   })
 
-  it('DHT: 8 MB arrive from a peer of another room, and neither application sees the other', async () => {
+  it('transfers 8 MB from a peer in another room, without either application seeing the other', async () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
     const { cid, digest } = await puts(alice)
     await alice.page.evaluate(() => sdk.openDht(tab.waypost).announce({ rooms: ['library'] }))
@@ -67,7 +67,7 @@ describe('DHT between two browsers', () => {
     await expect.poll(() => alice.page.evaluate(() => tab.room.peers.length)).toBe(0)
   })
 
-  it('DHT: an aborted get() closes its streams', async () => {
+  it('closes its streams when get() is aborted', async () => {
     const [alice, bob] = [await joins('stop'), await joins('stop')]
     const { cid } = await puts(alice)
     const got = gets(bob, cid)
@@ -80,7 +80,7 @@ describe('DHT between two browsers', () => {
 })
 
 describe('DHT with several providers', () => {
-  it('DHT: if one provider sends false blocks, the file comes from the other, and a drop is counted', async () => {
+  it('downloads from the honest provider when another sends corrupt blocks, and counts a drop', async () => {
     const [alice, bob] = [await joins('liar'), await joins('liar')]
     const { cid, digest } = await puts(alice, 5_000_000)
     const mallory = await liar(edge.url, 'liar', cid, () => wrongBlock(100_000))
@@ -92,7 +92,7 @@ describe('DHT with several providers', () => {
     await mallory.waypost.close()
   })
 
-  it('DHT: if one provider closes during the transfer, the other continues', async () => {
+  it('continues with the other provider when one closes during the transfer', async () => {
     const [alice, carol, bob] = [await joins('closed'), await joins('closed'), await joins('closed')]
     const { cid, digest } = await puts(alice)
     expect(await gets(carol, cid, true)).toBe(digest)

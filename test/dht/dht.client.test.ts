@@ -1,4 +1,5 @@
-// The DHT between clients in Node and a real edge: records over HTTP, and content from peer to peer over relayed links.
+// Tests the DHT with Node clients and a real edge. Records travel over HTTP, and content travels between peers over relayed
+// links.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,7 +11,7 @@ import { openDht } from '../../client/dht/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { nameKey } from '../../protocol/dht/crypto/record-keys.ts'
+import { nameKey } from '../../protocol/dht/crypto/record-signature.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -38,7 +39,7 @@ const loosely = (value: unknown) => value as never
 
 const connects = () => openPeer(edge.url)
 
-it('register: lists a peer for those that discover the same name, for the time that it chose', async () => {
+it('lists a registered peer under its name for the lifetime that it chose', async () => {
   const [ada, bob] = [await connects(), await connects()]
   const { expiresAt } = await ada.dht.register('game-hosts', { ttlMs: MINUTE })
   expect(expiresAt).toBeLessThanOrEqual(Date.now() + MINUTE)
@@ -48,7 +49,7 @@ it('register: lists a peer for those that discover the same name, for the time t
 })
 const connectsAs = (identity: string) => openPeer(edge.url, { identity, directory })
 
-/** Returns the key of a name, as a URL has it. */
+/** Returns the key of a name in the form used in URLs. */
 async function nameOf({ id }: DhtPeer, name: string): Promise<string> {
   return peerIdText(await nameKey(hash, parsePeerId(id), new TextEncoder().encode(name)))
 }
@@ -65,7 +66,7 @@ function watchHttp() {
 }
 
 describe('DHT', () => {
-  it('DHT: get() returns the bytes that another peer put', async () => {
+  it('returns from get() the bytes that another peer put', async () => {
     const alice = await connects()
     const bytes = noise(40_000, 9)
     const cid = await alice.dht.put(bytes)
@@ -77,7 +78,7 @@ describe('DHT', () => {
     expect(same(await alice.dht.get(CID.parse(cid)), bytes)).toBe(true)
   })
 
-  it('DHT: lookups of unknown keys fail as `not-found`, and providers() returns an empty list', async () => {
+  it('rejects lookups of unknown keys with `not-found`, and lists no providers for them', async () => {
     const alice = await connects()
     const cid = NOBODYS
     expect(await codeOf(alice.dht.get(cid))).toBe('not-found')
@@ -86,7 +87,7 @@ describe('DHT', () => {
     expect(await alice.dht.providers(cid)).toEqual([])
   })
 
-  it('DHT: a name resolves to the text or bytes that its owner last published', async () => {
+  it('resolves a name to the text or bytes that its owner last published', async () => {
     const alice = await connects()
     const bob = await connects()
     const startMs = Date.now()
@@ -104,7 +105,7 @@ describe('DHT', () => {
     expect((await bob.dht.resolve(alice.id, 'other')).value).toBe('apart')
   })
 
-  it('DHT: findPeer() returns what the peer announced, and an equal announcement is not written again', async () => {
+  it('finds what a peer announced, and does not rewrite an unchanged announcement', async () => {
     const alice = await connects()
     const about = {
       addresses: ['https://example.com/alice'],
@@ -120,7 +121,7 @@ describe('DHT', () => {
     expect((await alice.dht.announce({ ...about, rooms: [] })).sequence).toBe(announced.sequence + 1n)
   })
 
-  it('DHT: one call provides several CIDs, and providers() of each returns the peer', async () => {
+  it('lists a peer as the provider of every CID that it provided in one call', async () => {
     const alice = await connects()
     const cids = await Promise.all(
       Array.from({ length: 5 }, async (_, i) => {
@@ -135,8 +136,8 @@ describe('DHT', () => {
   })
 })
 
-describe('DHT with a kept identity', () => {
-  it('kept identity: continues the sequence numbers of its names after a restart, and on another device', {
+describe('DHT with a persistent identity', () => {
+  it('continues the sequence numbers of its names after a restart, and on another device', {
     tags: ['slow'],
   }, async () => {
     const before = await connectsAs('carol')
@@ -159,7 +160,7 @@ describe('DHT with a kept identity', () => {
     expect((await first.dht.publish('page', 'six')).sequence).toBe(6n)
   })
 
-  it('kept identity: provides its stored content again in one request when it first uses the DHT', async () => {
+  it('provides its stored content again in one request when it first uses the DHT', async () => {
     const before = await connectsAs('frank')
     for (const seed of [21, 22]) await before.dht.put(noise(80_000, seed))
     await before.waypost.close()
@@ -171,7 +172,7 @@ describe('DHT with a kept identity', () => {
     watch.stop()
   })
 
-  it('kept identity: refuses an older value of a name than it saw before a restart', async () => {
+  it('rejects an older version of a name than it saw before a restart', async () => {
     const [alice, before] = [await connects(), await connectsAs('erin')]
     await alice.dht.publish('name', 'before')
     expect((await connects().then(({ dht }) => dht.resolve(alice.id, 'name'))).value).toBe('before')
@@ -195,7 +196,7 @@ describe('DHT with a kept identity', () => {
     expect((await again.dht.resolve(alice.id, 'name')).value).toBe('after')
   })
 
-  it('kept identity: serves stored content after a restart, until forget()', async () => {
+  it('serves stored content after a restart, until forget()', async () => {
     const room = newRoom()
     const bytes = noise(600_000)
     const before = await connectsAs('dora')
@@ -214,7 +215,7 @@ describe('DHT with a kept identity', () => {
 })
 
 describe('DHT content of several blocks', () => {
-  it('DHT content: is fetched from its providers, and a reader can become a provider', async () => {
+  it('is fetched from its providers, and a reader can become a provider', async () => {
     const bytes = noise(1_500_000, 7)
     const [alice, bob, carol] = (await openPeers(edge.url, 3)) as [DhtPeer, DhtPeer, DhtPeer]
     const told: unknown[] = []
@@ -228,7 +229,7 @@ describe('DHT content of several blocks', () => {
     await expect.poll(() => reportOf(carol.waypost).links.map(({ streams }) => streams)).toEqual([0, 0])
   })
 
-  it('DHT content: arrives if twelve files are fetched at once', async () => {
+  it('arrives when twelve files are fetched at once', async () => {
     const [alice, bob] = (await openPeers(edge.url, 2)) as [DhtPeer, DhtPeer]
     const files = Array.from({ length: 12 }, (_, i) => noise(280_000, 100 + i))
     const cids = await Promise.all(files.map((bytes) => alice.dht.put(bytes)))
@@ -236,7 +237,7 @@ describe('DHT content of several blocks', () => {
     expect(got.every((bytes, i) => same(bytes, files[i] as Uint8Array))).toBe(true)
   })
 
-  it('DHT content: comes from its provider if it is one block that is too large for the edge', async () => {
+  it('comes from its provider when it is a single block that is too large for the edge', async () => {
     const [alice, bob] = (await openPeers(edge.url, 2)) as [DhtPeer, DhtPeer]
     const bytes = noise(100_000, 9)
     const cid = await alice.dht.put(bytes)
@@ -244,13 +245,13 @@ describe('DHT content of several blocks', () => {
     expect(same(await bob.dht.get(cid), bytes)).toBe(true)
   })
 
-  it('DHT content: is `peer-unreachable` if its provider shares no room with the reader', async () => {
+  it('fails with `peer-unreachable` if its provider shares no room with the reader', async () => {
     const [alice, bob] = await Promise.all([connects(), connects()])
     const cid = await alice.dht.put(noise(300_000, 11))
     expect(await codeOf(bob.dht.get(cid))).toBe('peer-unreachable')
   })
 
-  it('DHT content: stops arriving when the signal fires', async () => {
+  it('stops downloading when the signal is aborted', async () => {
     const [alice, bob] = (await openPeers(edge.url, 2)) as [DhtPeer, DhtPeer]
     const cid = await alice.dht.put(noise(4_000_000, 13))
     const stop = new AbortController()
@@ -264,12 +265,12 @@ describe('DHT content of several blocks', () => {
   })
 })
 
-it('openDht(): returns the same object for the same client', async () => {
+it('returns the same object from openDht() for the same client', async () => {
   const { waypost, dht } = await connects()
   expect(openDht(waypost)).toBe(dht)
 })
 
-describe('DHT: invalid arguments', () => {
+describe('DHT argument errors', () => {
   it.each<[string, (peer: DhtPeer) => Promise<unknown>, new () => Error, RegExp]>([
     ['no bytes', ({ dht }) => dht.put(loosely('text')), TypeError, /put: takes bytes/],
     [
@@ -307,7 +308,7 @@ describe('DHT: invalid arguments', () => {
       RangeError,
       /get: the CID must be/,
     ],
-    ['no CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: takes 1 to/],
+    ['no CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: expected 1 to/],
     ['a limit of none', ({ dht }) => dht.providers(NOBODYS, { limit: 0 }), RangeError, /providers: limit/],
     ['no peer', ({ dht }) => dht.findPeer('bob'), RangeError, /a peer id/],
     [
@@ -335,7 +336,7 @@ describe('DHT: invalid arguments', () => {
     expect((error as Error).message).toMatch(message)
   })
 
-  it('DHT: large values, aborted signals and closed clients have error codes', async () => {
+  it('have their own codes for oversized values, aborted signals and closed clients', async () => {
     const { id, waypost, dht } = await connects()
     expect(await codeOf(dht.publish('a', 'x'.repeat(4_096)))).toBe('too-large')
     expect(await codeOf(dht.put(new Uint8Array(64 * 2 ** 20 + 1)))).toBe('too-large')

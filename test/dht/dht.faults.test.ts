@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import { killShards } from './kills.ts'
 
-// Takes ten seconds, and several times as long on a busy machine.
-it('DHT shards: lose no data if the edge is killed during splits', { timeout: 240_000 }, async () => {
+// This takes ten seconds, or several times as long on a busy machine.
+it('loses no data when the edge is killed while shards split', { timeout: 240_000 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killShards({ kills: 3, seed })
   process.stdout.write(`shards (seed ${seed}): ${JSON.stringify(counts)}\n`)

@@ -2,7 +2,7 @@
 // and every missing value. `npm run test:long -- dht --records 1000000`.
 
 import { join } from 'node:path'
-import { ROOTS } from '../../protocol/dht/shard-name.ts'
+import { ROOTS } from '../../protocol/dht/key-space.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { keyOf } from './sample-records.ts'
@@ -31,7 +31,7 @@ class Filling {
     this.#url = url
   }
 
-  /** Sends the request for each value again until its outcome is `wanted`. */
+  /** Retries the request for each value until its outcome is `wanted`. */
   async all(what: Order['do'], wanted: Outcome['kind'], from: number, to: number): Promise<void> {
     let left = Array.from({ length: to - from }, (_, at) => String(from + at))
     for (let turn = 0; left.length > 0; turn++) {

@@ -30,7 +30,7 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
       }
     }
   }
-  // The peer's own DHT loads at its first call, and would answer these streams correctly.
+  // Take over the stream handler, because the peer's real DHT would otherwise answer these streams correctly once it loads.
   Object.assign(host, { onStream: () => onStream((stream) => void serve(stream).catch(() => {})) })
   await peer.waypost.join(room)
   await peer.dht.provide(cid)

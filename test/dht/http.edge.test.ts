@@ -7,10 +7,10 @@ import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts
 import { blake3Of } from '../../protocol/dht/crypto/blake3.ts'
 import { verifyProvidedKey } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
+import { compareDistance, rootOf } from '../../protocol/dht/key-space.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
-import { compareDistance, rootOf } from '../../protocol/dht/shard-name.ts'
 import {
   announces,
   ask,
@@ -43,7 +43,7 @@ interface ProvidersBody {
 }
 
 describe('DHT value over HTTP', () => {
-  it('DHT value: can be read by its CID without a pass, and cached until it expires', async () => {
+  it('can be read by its CID without a pass, and cached until it expires', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(1_000)]
     const put = await putValue(peer, bytes, '?ttl=600')
     expect(put.status).toBe(201)
@@ -55,7 +55,7 @@ describe('DHT value over HTTP', () => {
     expect(await bytesOf(got)).toEqual(bytes)
   })
 
-  it('DHT value: is not sent to a client that has it, nor for a HEAD request', async () => {
+  it('has no body in the response to a conditional or HEAD request', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(1_000)]
     await putValue(peer, bytes)
     const path = `/v1/dht/records/${await cidOf(bytes)}`
@@ -70,13 +70,13 @@ describe('DHT value over HTTP', () => {
     expect((await ask(path, { headers: { 'If-None-Match': '"another"' } })).status).toBe(200)
   })
 
-  it('DHT value: is not written again if it is stored already', async () => {
+  it('is not written again if it is stored already', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(100)]
     expect((await putValue(peer, bytes)).status).toBe(201)
     expect((await putValue(peer, bytes)).status).toBe(200)
   })
 
-  it('DHT value: can have a BLAKE3 CID', async () => {
+  it('can have a BLAKE3 CID', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(100)]
     const cid = cidText(blake3Of(bytes), 0x1e)
     const put = await ask(`/v1/dht/records/${cid}`, { as: peer, method: 'PUT', body: bytes })
@@ -84,14 +84,14 @@ describe('DHT value over HTTP', () => {
     expect(await bytesOf(await ask(`/v1/dht/records/${cid}`))).toEqual(bytes)
   })
 
-  it('DHT value: belongs to one network', async () => {
+  it('belongs to one network', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(100)]
     await putValue(peer, bytes)
     const got = await ask(`/v1/dht/records/${await cidOf(bytes)}`, { network: 'another' })
     expect([got.status, await codeOf(got)]).toEqual([404, 'no-such-record'])
   })
 
-  it('DHT value: is refused with a wrong key, too many bytes or an invalid TTL', async () => {
+  it('is refused with a wrong key, too many bytes or an invalid TTL', async () => {
     const peer = await newPeer()
     const put = (key: string, body: Uint8Array, query = '') =>
       ask(`/v1/dht/records/${key}${query}`, { as: peer, method: 'PUT', body: body as never }).then(codeOf)
@@ -106,7 +106,7 @@ describe('DHT value over HTTP', () => {
 })
 
 describe('DHT name over HTTP', () => {
-  it('DHT name: is returned as its owner signed it, with the highest sequence', async () => {
+  it('is returned exactly as its owner signed it, in its latest version', async () => {
     const peer = await newPeer()
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n, value: utf8('new') })]
     expect((await putRecord(peer, first.key, first.bytes)).status).toBe(201)
@@ -122,7 +122,7 @@ describe('DHT name over HTTP', () => {
     expect(record).toMatchObject({ kind: 'name', sequence: 2n, peer: peer.id })
   })
 
-  it('DHT name: is sent again only to a client that has an older one', async () => {
+  it('is sent again only to a client that has an older one', async () => {
     const peer = await newPeer()
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
     const path = `/v1/dht/records/${peerIdText(first.key)}`
@@ -134,7 +134,7 @@ describe('DHT name over HTTP', () => {
     expect(await asks()).toBe(200)
   })
 
-  it('DHT name: is refused if another peer signed it, if it was altered, or if it expired', async () => {
+  it('is refused if another peer signed it, if it was altered, or if it expired', async () => {
     const [peer, other] = [await newPeer(), await newPeer()]
     const [own, others] = [await signs(peer), await signs(other)]
     const put = async (bytes: Uint8Array) => codeOf(await putRecord(peer, own.key, bytes))
@@ -146,7 +146,7 @@ describe('DHT name over HTTP', () => {
     expect(await put((await signs(peer, { createdMs: Date.now() + 660_000 })).bytes)).toBe('expired')
   })
 
-  it('DHT name: is found after its shard split', async () => {
+  it('is found after its shard split', async () => {
     const peer = await newPeer()
     const { key, bytes } = await signs(peer)
     expect((await putRecord(peer, key, bytes)).status).toBe(201)
@@ -154,7 +154,7 @@ describe('DHT name over HTTP', () => {
     expect(await bytesOf(await ask(`/v1/dht/records/${peerIdText(key)}`))).toEqual(bytes)
   })
 
-  it('DHT name: can be stored by another peer than its owner', async () => {
+  it('can be stored by a peer other than its owner', async () => {
     const [peer, friend] = [await newPeer(), await newPeer()]
     const { key, bytes } = await signs(peer)
     expect((await putRecord(friend, key, bytes)).status).toBe(201)
@@ -162,7 +162,7 @@ describe('DHT name over HTTP', () => {
 })
 
 describe('DHT peers over HTTP', () => {
-  it('DHT peers: those that announced themselves are found, the nearest to a target first', async () => {
+  it('are listed closest to the target first, if they have announced themselves', async () => {
     const network = 'nearest'
     const peers = await Promise.all(Array.from({ length: 30 }, newPeer))
     for (const peer of peers) {
@@ -187,7 +187,7 @@ describe('DHT peers over HTTP', () => {
 })
 
 describe('DHT providers over HTTP', () => {
-  it('DHT providers: one signature provides a thousand keys, and each has a proof', async () => {
+  it('can provide a thousand keys with one signature, and get a proof for each', async () => {
     const peer = await newPeer()
     const keys = Array.from({ length: 1_024 }, () => randomBytes(32))
     expect((await provides(peer, keys)).status).toBe(201)
@@ -202,7 +202,7 @@ describe('DHT providers over HTTP', () => {
     }
   })
 
-  it('DHT providers: the nearest come first', async () => {
+  it('are listed with those from the nearest region first', async () => {
     const key = randomBytes(32)
     const [here, there] = [await newPeer(), await newPeer()]
     await provides(here, [key], 'weur')
@@ -215,7 +215,7 @@ describe('DHT providers over HTTP', () => {
     expect((await ask(`/v1/dht/providers/${cidText(key)}?near=moon`)).status).toBe(400)
   })
 
-  it('DHT providers: a list is refused if another peer sends it, or if its keys do not match', async () => {
+  it("cannot submit another peer's list, or a list whose keys do not match its root", async () => {
     const [peer, other] = [await newPeer(), await newPeer()]
     const { signProvided } = await import('../../protocol/dht/crypto/provider-list.ts')
     const key = randomBytes(32)
@@ -238,7 +238,7 @@ describe('DHT providers over HTTP', () => {
 })
 
 describe('DHT passes', () => {
-  it('DHT over HTTP: writing needs a pass, and reading does not', async () => {
+  it('are required for writes but not for reads', async () => {
     const bytes = randomBytes(10)
     const put = await ask(`/v1/dht/records/${await cidOf(bytes)}`, { method: 'PUT', body: bytes })
     expect([put.status, await codeOf(put)]).toEqual([401, 'pass-missing'])

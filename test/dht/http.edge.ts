@@ -51,7 +51,7 @@ export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Pro
   return ask(`/v1/dht/records/${await cidOf(bytes)}${query}`, { as, method: 'PUT', body: bytes as never })
 }
 
-/** Stores a signed record. `as` can be another peer than its owner. */
+/** Stores a signed record. `as` may be a peer other than the record's owner. */
 export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Promise<Response> {
   const headers = { 'Content-Type': RECORD_TYPE }
   return ask(`/v1/dht/records/${peerIdText(key)}`, { as, method: 'PUT', headers, body: bytes as never })

@@ -21,11 +21,11 @@ const WRITERS = 6
 const READERS = 2
 /** A shard splits at this number of rows. Half of the writes add a name, so shards split all the time. */
 const SPLIT_RECORDS = '24'
-/** All names are in one root shard, and some of them close together. */
+/** All names fall in one root shard, and some share a longer prefix. */
 const PREFIXES = ['0110', '0110', '011011']
 const CALM_WRITES = 120
 const CALM_MS_MAX = 5_000
-/** Number of writes while all names are checked after a kill. It bounds the work of the test on a slow machine. */
+/** Number of writes allowed while all names are being checked after a kill. This bounds the test's work on a slow machine. */
 const WRITES_WHILE_CHECKED = 30
 const MOVES_MAX = 20
 const TOGETHER = 40

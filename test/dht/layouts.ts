@@ -2,8 +2,16 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
-import { coveredProvided, encodeHead, type ProvidedTerms } from '../../protocol/dht/records/provider-list.ts'
-import { coveredRecord, encodeSigned, type SignedTerms } from '../../protocol/dht/records/signed-record.ts'
+import {
+  encodeHead,
+  type ProvidedTerms,
+  signedBytesOfList,
+} from '../../protocol/dht/records/provider-list.ts'
+import {
+  encodeSigned,
+  type SignedTerms,
+  signedBytesOfRecord,
+} from '../../protocol/dht/records/signed-record.ts'
 
 export const filled = (length: number, byte: number) => new Uint8Array(length).fill(byte)
 export const PUBLIC_KEY = filled(PUBLIC_KEY_BYTES, 0xaa)
@@ -14,7 +22,7 @@ export function signedOf(
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {
-  return encodeSigned(coveredRecord(terms, publicKey), signature)
+  return encodeSigned(signedBytesOfRecord(terms, publicKey), signature)
 }
 
 export function headOf(
@@ -22,7 +30,7 @@ export function headOf(
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {
-  return encodeHead(coveredProvided(terms, publicKey), signature)
+  return encodeHead(signedBytesOfList(terms, publicKey), signature)
 }
 
 export const TERMS = {

@@ -1,4 +1,4 @@
-// The long runs of the DHT's shards at the edge.
+// Long-running tests of the DHT's shards.
 
 import type { LongRuns } from '../support/long-run.ts'
 import { keepMany } from './fill.ts'

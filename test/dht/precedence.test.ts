@@ -1,9 +1,9 @@
-// Which of two records wins. The result does not depend on their order.
+// Tests which of two records wins, and that the result does not depend on their order.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { compareBytes } from '../../protocol/dht/key-space.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import { compareBytes } from '../../protocol/dht/records/provider-list.ts'
 import type { SignedRecord, StoredRecord } from '../../protocol/dht/types.ts'
 import { filled } from './layouts.ts'
 
@@ -20,23 +20,23 @@ describe('compareRecords()', () => {
   })
   const value: StoredRecord = { kind: 'value', key: filled(32, 7), ttlSeconds: 60, bytes: filled(9, 9) }
 
-  it('compareRecords(): the higher sequence wins', () => {
+  it('prefers the higher sequence number', () => {
     expect(compareRecords(record(2n, 1), record(1n, 2))).toBeGreaterThan(0)
     expect(compareRecords(record(1n, 2), record(2n, 1))).toBeLessThan(0)
     expect(compareRecords(record(2n ** 64n - 1n, 0), record(2n ** 53n, 9))).toBeGreaterThan(0)
   })
 
-  it('compareRecords(): of equal sequences the greater digest wins', () => {
+  it('breaks ties by the greater digest', () => {
     expect(compareRecords(record(1n, 2), record(1n, 1))).toBeGreaterThan(0)
     expect(compareRecords(record(1n, 0x7f), record(1n, 0x80))).toBeLessThan(0)
     expect(compareRecords(record(1n, 1), record(1n, 1))).toBe(0)
   })
 
-  it('compareRecords(): values of one key are equal, with any TTL', () => {
+  it('treats values with the same key as equal, whatever their TTL', () => {
     expect(compareRecords(value, { ...value, ttlSeconds: 90, bytes: filled(9, 1) })).toBe(0)
   })
 
-  it('compareRecords(): the winner of several records does not depend on their order', () => {
+  it('picks the same winner in any order', () => {
     const any = fc.record({ sequence: fc.bigInt({ min: 0n, max: 3n }), byte: fc.nat({ max: 3 }) })
     fc.assert(
       fc.property(fc.array(any, { minLength: 1, maxLength: 6 }), (all) => {
@@ -51,7 +51,7 @@ describe('compareRecords()', () => {
     )
   })
 
-  it('compareBytes(): orders by the first different byte, and a prefix before longer bytes', () => {
+  it('orders byte strings lexicographically, with a prefix before its extensions', () => {
     expect(compareBytes(Uint8Array.of(1, 2), Uint8Array.of(1, 2, 0))).toBeLessThan(0)
     expect(compareBytes(Uint8Array.of(2), Uint8Array.of(1, 9))).toBeGreaterThan(0)
   })

@@ -8,7 +8,7 @@ declare global {
   var stopping: AbortController
 }
 
-/** Stores a file without equal blocks. Returns its CID and digest. */
+/** Stores a file in which every block is different, and returns its CID and digest. */
 export async function puts(
   { page }: PageClient,
   bytes = FILE_BYTES,

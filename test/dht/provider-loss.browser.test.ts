@@ -1,4 +1,5 @@
-// A file whose only provider closes. The test mostly waits, so it has its own file and runs beside others.
+// Tests downloading a file whose only provider closes. The test mostly waits, so it has its own file in order to run in
+// parallel with others.
 
 // @module-tag slow
 
@@ -19,7 +20,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('get(): fails as `peer-unreachable` if the only provider closes during the transfer', async () => {
+it('rejects get() with `peer-unreachable` if the only provider closes during the transfer', async () => {
   const [alice, bob] = [await PageClient.open(browser), await PageClient.open(browser)]
   for (const peer of [alice, bob]) await peer.joins(edge.url, 'gone')
   const { cid } = await puts(alice)

@@ -1,4 +1,4 @@
-// Random content for tests of the DHT. Each seed gives other bytes.
+// Generates seeded random content for DHT tests.
 
 export function noise(length: number, seed = 1): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(length)
@@ -10,5 +10,5 @@ export function noise(length: number, seed = 1): Uint8Array<ArrayBuffer> {
   return bytes
 }
 
-/** Compares megabytes at once. The matchers of Vitest look at each byte. */
+/** Compares large arrays quickly. Vitest's matchers are too slow for megabytes. */
 export const same = (a: Uint8Array, b: Uint8Array) => Buffer.compare(a, b) === 0

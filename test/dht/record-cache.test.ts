@@ -1,15 +1,15 @@
-// The cache of records that were just read: how long it keeps them, and how many.
+// Tests how long the record cache keeps records, and how many.
 
 import { describe, expect, it } from 'vitest'
-import { nameOfGet, RecordCache } from '../../protocol/dht/record-cache.ts'
-import { VALUE_TAG } from '../../protocol/dht/records/value.ts'
+import { cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
+import { VALUE_TAG } from '../../protocol/dht/records/record.ts'
 
 const NAME = 2
 const record = (bytes: number, expiresAtMs: number, tag = VALUE_TAG) =>
   ({ kind: 'record', bytes: new Uint8Array(bytes).with(0, tag), expiresAtMs }) as const
 
 describe('record cache', () => {
-  it('record cache: keeps values until they expire, and signed records for a short time', () => {
+  it('keeps values until they expire, and signed records for a short time', () => {
     const hot = new RecordCache(10_000, 10)
     hot.keep('value', record(1, 1_000), 0)
     hot.keep('name', record(1, 1_000, NAME), 0)
@@ -22,7 +22,7 @@ describe('record cache', () => {
     ])
   })
 
-  it('record cache: is bounded, and evicts the record that was read longest ago', () => {
+  it('evicts the least recently read record when it is full', () => {
     const hot = new RecordCache(3_500, 10)
     for (const name of ['a', 'b', 'c']) hot.keep(name, record(1_000, 100), 0)
     expect(hot.get('a', 1)).toBeDefined()
@@ -30,9 +30,9 @@ describe('record cache', () => {
     expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual(['a', 'c', 'd'])
   })
 
-  it('record cache: forgets a key that was written, and stores a repeated record once', () => {
+  it('forgets a key that was written, and stores a repeated record once', () => {
     const hot = new RecordCache(2_300, 10)
-    const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) => nameOfGet('net', { key })) as [
+    const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) => cacheKeyOf('net', { key })) as [
       string,
       string,
     ]
@@ -44,16 +44,16 @@ describe('record cache', () => {
     expect(hot.get(b, 1)).toBeDefined()
   })
 
-  it('record cache: stores the answer to each kind of request separately, and forgets all of them together', () => {
+  it('stores the answer to each kind of request separately, and forgets all of them together', () => {
     const [hot, key] = [new RecordCache(10_000, 10), Uint8Array.of(1)]
-    const names = ([undefined, 'signed', 'value'] as const).map((of) => nameOfGet('net', { key, of }))
-    expect(new Set([...names, nameOfGet('other', { key })]).size).toBe(4)
+    const names = ([undefined, 'signed', 'value'] as const).map((of) => cacheKeyOf('net', { key, of }))
+    expect(new Set([...names, cacheKeyOf('other', { key })]).size).toBe(4)
     for (const name of names) hot.keep(name, record(10, 100), 0)
     hot.forget('net', key)
     expect(names.filter((name) => hot.get(name, 1) !== undefined)).toEqual([])
   })
 
-  it('record cache: does not keep a record that is larger than the cache', () => {
+  it('does not keep a record that is larger than the cache', () => {
     const hot = new RecordCache(500, 10)
     hot.keep('a', record(1_000, 100), 0)
     expect(hot.get('a', 1)).toBeUndefined()

@@ -1,10 +1,9 @@
-// The layouts of DHT records: their exact bytes, round trips and random input. Each record has one encoding, and
-// decoders refuse all others.
+// Tests the binary formats of DHT records with golden bytes, round trips and random input. Every record has exactly one valid
+// encoding.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { encodeIpns } from '../../protocol/dht/records/ipns.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
 import {
   encodeList,
@@ -14,14 +13,13 @@ import {
   readProvidedKey,
   readProvidedList,
 } from '../../protocol/dht/records/provider-list.ts'
-import { type ReadRecord, readRecord } from '../../protocol/dht/records/record.ts'
-import { encodeValue } from '../../protocol/dht/records/value.ts'
+import { encodeIpns, encodeValue, type ReadRecord, readRecord } from '../../protocol/dht/records/record.ts'
 import { BLAKE3, SHA2_256 } from '../../protocol/dht/types.ts'
 import { digest, hex } from '../core/crypto/golden.ts'
 import { filled, headOf, signedOf, TERMS } from './layouts.ts'
 
 describe('record encoding', () => {
-  it('record encoding: a value', () => {
+  it('encodes a value to the golden bytes', () => {
     const value = utf8('waypost')
     expect(hex(encodeValue({ code: SHA2_256, ttlSeconds: 604_800, value }))).toBe(
       '011200093a80776179706f7374',
@@ -29,7 +27,7 @@ describe('record encoding', () => {
     expect(hex(encodeValue({ code: BLAKE3, ttlSeconds: 60, value }))).toBe('011e0000003c776179706f7374')
   })
 
-  it('record encoding: a name', () => {
+  it('encodes a name to the golden bytes', () => {
     const bytes = signedOf({ kind: 'name', ...TERMS })
     const terms = `0102030405060708${'000001a3185c5000'}${'00000e10'}04${hex(utf8('news'))}0002${hex(utf8('{}'))}`
     expect(hex(bytes.subarray(0, 38))).toBe(`02${hex(utf8('WPM1'))}010001${terms}aa`)
@@ -39,7 +37,7 @@ describe('record encoding', () => {
     )
   })
 
-  it('record encoding: an announcement', () => {
+  it('encodes an announcement to the golden bytes', () => {
     const bytes = signedOf({ kind: 'announcement', ...TERMS, salt: new Uint8Array() })
     expect(hex(bytes.subarray(0, 36))).toMatchInlineSnapshot(
       `"0257504d310200010102030405060708000001a3185c500000000e100000027b7daaaaaa"`,
@@ -49,14 +47,14 @@ describe('record encoding', () => {
     )
   })
 
-  it('record encoding: an IPNS record', () => {
+  it('encodes an IPNS record to the golden bytes', () => {
     const name = Uint8Array.of(0, 2, 8, 1)
     expect(hex(encodeIpns({ name, record: utf8('signed elsewhere') }))).toBe(
       `030400020801${hex(utf8('signed elsewhere'))}`,
     )
   })
 
-  it('record encoding: the head of a provider list, the whole list, and one key', () => {
+  it('encodes a provider list, its head and a single key to the golden bytes', () => {
     const terms = { createdMs: 1_800_000_000_000, ttlSeconds: 86_400, region: 'weur', count: 2 }
     const head = headOf({ ...terms, root: filled(32, 0xcc) })
     expect(hex(head.subarray(0, 58))).toMatchInlineSnapshot(
@@ -167,14 +165,14 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     return written !== undefined
   }
 
-  it('record encoding: decoding and encoding returns the same bytes', () => {
+  it('re-encodes to the same bytes after decoding', () => {
     fc.assert(
       fc.property(bytes, (whole) => expectRefusedOrCanonical(whole)),
       { numRuns: 200 },
     )
   })
 
-  it('record encoding: a cut, extended or altered record is refused, or is another valid one', () => {
+  it('is either rejected or read as another valid record when truncated, extended or altered', () => {
     const flip = fc.integer({ min: 1, max: 255 })
     const early = fc.nat({ max: 80 })
     fc.assert(
@@ -189,7 +187,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     )
   })
 
-  it('record encoding: a record without its last byte is refused, unless its last field has any length', () => {
+  it('is rejected without its last byte, unless its last field has a variable length', () => {
     fc.assert(
       fc.property(bytes, (whole) => {
         const isOpen = whole[0] === 1 || whole[0] === 3
@@ -199,7 +197,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     )
   })
 
-  it('record encoding: random bytes after a valid beginning are refused, or are a valid record', () => {
+  it('is either rejected or valid when random bytes follow a valid start', () => {
     fc.assert(
       fc.property(bytes, fc.nat({ max: 60 }), fc.uint8Array({ maxLength: 300 }), (whole, kept, noise) => {
         expectRefusedOrCanonical(Uint8Array.from([...whole.subarray(0, kept), ...noise]))
@@ -209,7 +207,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
   })
 })
 
-it('record decoding: returns views of the input, without copies', () => {
+it('decodes records as views of the input, without copying', () => {
   const bytes = encodeValue({ code: SHA2_256, ttlSeconds: 60, value: utf8('waypost') })
   const read = readRecord(bytes) as Extract<ReadRecord, { kind: 'value' }>
   expect(read.value.buffer).toBe(bytes.buffer)

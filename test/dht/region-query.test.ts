@@ -1,16 +1,15 @@
-// The setting for regions, the order in which they are asked, and requests while some of them fail.
+// Tests the DHT_REGIONS setting, the order in which regions are asked, and requests while some regions fail.
 
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { RegionQuery } from '../../protocol/dht/region-query.ts'
-import { ROOTS, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
+import { ROOTS, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-space.ts'
+import { nearestFirst, ONE_SITE, RegionQuery, sitesOf } from '../../protocol/dht/region-query.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
-import { nearestFirst, ONE_SITE, sitesOf } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { keyOf, peerOf, valueRecord } from './sample-records.ts'
 
 describe('DHT regions', () => {
-  it('DHT regions: the setting names each region once, and the first one has no name in its shards', () => {
+  it("may each be listed once, and the first does not appear in its shards' names", () => {
     expect(sitesOf({})).toBe(ONE_SITE)
     expect(sitesOf({ DHT_REGIONS: ' ' })).toBe(ONE_SITE)
     expect(sitesOf({ DHT_REGIONS: 'weur, apac' })).toEqual([
@@ -21,7 +20,7 @@ describe('DHT regions', () => {
       expect(() => sitesOf({ DHT_REGIONS })).toThrow(/DHT_REGIONS/)
   })
 
-  it('DHT regions: the nearest is asked first, and the listed order applies to clients without a region', () => {
+  it("are asked nearest first, or in the listed order if the client's region is unknown", () => {
     const sites = sitesOf({ DHT_REGIONS: 'weur,enam,apac' })
     const from = (asker: Parameters<typeof nearestFirst>[1]) =>
       nearestFirst(sites, asker)
@@ -33,7 +32,7 @@ describe('DHT regions', () => {
     for (const region of ['weur', 'enam', 'apac'] as const) expect(from(region)).toMatch(`${region} `)
   })
 
-  it('DHT regions: are part of the names of their shards', () => {
+  it('are part of the names of their shards', () => {
     for (const region of ['', ...REGIONS] as const)
       for (const prefix of [...ROOTS, '010101']) {
         const place = { network: 'demo', region, prefix }
@@ -57,7 +56,7 @@ describe('requests to several regions', () => {
   const stale: ShardAnswer = { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
   const busy: ShardAnswer = { kind: 'refused', reason: 'busy', retryAfterMs: 5 }
 
-  /** `says` has the answer of each region. Undefined: its shards are unreachable. */
+  /** `says` holds each region's answer, or undefined if that region's shards are unreachable. */
   function asked(request: ShardRequest, ...says: readonly (ShardAnswer | undefined)[]) {
     const inquiry = new RegionQuery(
       [new ShardTreeCache(), ...says.slice(1).map(() => new ShardTreeCache())],
@@ -74,12 +73,12 @@ describe('requests to several regions', () => {
     }
   }
 
-  it('region query: a read returns the record of the first region that has it', () => {
+  it('return the record from the first region that has it', () => {
     expect(asked(get, record, nothing)).toEqual({ answer: record, sites: [0], behind: [] })
     expect(asked(get, nothing, undefined, record)).toEqual({ answer: record, sites: [0, 1, 2], behind: [] })
   })
 
-  it('region query: a read finds nothing if one region says so, and fails if no region answers', () => {
+  it('find nothing if any region says so, and fail only if no region answers', () => {
     for (const says of [
       [nothing, undefined],
       [undefined, nothing],
@@ -89,13 +88,13 @@ describe('requests to several regions', () => {
     expect(asked(get, undefined, undefined).answer).toMatchObject({ reason: 'internal' })
   })
 
-  it('region query: a write is answered by one region, and sent to the others afterwards', () => {
+  it('acknowledge a write from one region, and copy it to the others afterwards', () => {
     expect(asked(put, stored, stored, stored)).toEqual({ answer: stored, sites: [0], behind: [1, 2] })
     expect(asked(put, undefined, stored, stored)).toEqual({ answer: stored, sites: [0, 1], behind: [0, 2] })
     expect(asked(put, busy, busy)).toEqual({ answer: busy, sites: [0, 1], behind: [] })
   })
 
-  it('region query: a write that one region refuses as stale goes to no other region', () => {
+  it('do not pass on a write that one region refuses as stale', () => {
     expect(asked(put, stale, stored)).toEqual({ answer: stale, sites: [0], behind: [] })
     expect(asked(put, busy, stale)).toMatchObject({ answer: stale, behind: [] })
   })

@@ -1,12 +1,12 @@
-// A DHT in three regions. Records that were written in one are read in the others, even if some regions fail or are out
-// of date.
+// Tests a DHT with three regions. Records written in one region must be readable in the others, even if some regions fail or
+// lag behind.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { rootOf, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-space.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
-import { rootOf, shardObjectName, shardPlaceOf } from '../../protocol/dht/shard-name.ts'
 import type { Key, ShardRequest } from '../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../workers/dht/shard-client.ts'
 import { askWith } from '../core/rooms.edge.ts'
@@ -19,7 +19,7 @@ const EVERYWHERE: readonly Site[] = ['', 'enam', 'apac']
 
 const shards = (env as unknown as { readonly SHARDS: ShardNamespace }).SHARDS
 
-/** Returns the shards, but those of some regions are unreachable. */
+/** Returns the shard namespace with the given regions made unreachable. */
 function without(...cut: readonly Site[]): ShardNamespace {
   return {
     getByName(name, options) {
@@ -73,7 +73,7 @@ async function sequenceOf(response: Response): Promise<bigint | undefined> {
 }
 
 describe('DHT in three regions', () => {
-  it('DHT regions: a record is stored in all of them', async () => {
+  it('stores a record in every region', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const name = await signs(peer)
     expect((await put(network, name, peer, { near: 'enam' })).status).toBe(201)
@@ -83,7 +83,7 @@ describe('DHT in three regions', () => {
       await expect.poll(() => keptIn(site, network, name.key)).toEqual(name.bytes)
   })
 
-  it('DHT regions: a record is found in the others if the nearest region lacks it', async () => {
+  it('finds a record in another region if the nearest one lacks it', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const name = await signs(peer)
     expect((await put(network, name, peer, { through: without('enam', 'apac') })).status).toBe(201)
@@ -92,7 +92,7 @@ describe('DHT in three regions', () => {
     expect((await get(network, randomBytes(32), { near: 'apac' })).status).toBe(404)
   })
 
-  it('DHT regions: reads and writes work while one region is down', async () => {
+  it('keeps reading and writing while one region is down', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const through = without('')
     const name = await announces(peer)
@@ -109,7 +109,7 @@ describe('DHT in three regions', () => {
     expect((await get(network, randomBytes(32), { through: all })).status).toBe(500)
   })
 
-  it('DHT regions: an outdated region returns its old record until the owner writes again', async () => {
+  it('serves an old record from a lagging region until the owner writes again', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
     await put(network, first, peer)
@@ -125,7 +125,7 @@ describe('DHT in three regions', () => {
       await expect.poll(() => keptIn(site, network, first.key)).toEqual(second.bytes)
   })
 
-  it('DHT regions: an empty setting works, and an invalid one is an error', async () => {
+  it('accepts an empty DHT_REGIONS setting, and rejects an invalid one', async () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const name = await signs(peer)
     expect((await put(network, name, peer, { regions: '' })).status).toBe(201)

@@ -1,11 +1,11 @@
-// Content of peers in other rooms. The client joins rooms that they announced, unseen by the application. Also the
-// region and the mesh node in an announcement.
+// Tests downloads from peers in other rooms, for which the client joins their announced rooms without the application
+// noticing. Also tests the region and node id in an announcement.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { VISIT_LINGER_MS, VISIT_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { VISIT_LINGER_MS, VISIT_ROOMS_MAX } from '../../protocol/dht/content-limits.ts'
 import { checkNode } from '../../protocol/dht/mesh/crypto/node-id.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
@@ -26,7 +26,7 @@ afterAll(() => edge.stop())
 const peersIn = ({ waypost }: DhtPeer) => reportOf(waypost).rooms.map(({ peers }) => peers)
 
 describe('content of a peer that shares no room with the reader', () => {
-  it('DHT rendezvous: fetches content in a room that its provider announced, unseen by the application, and leaves', async () => {
+  it('is fetched through a hidden room that the provider announced, which the client then leaves', async () => {
     const room = newRoom()
     const [alice, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
     await alice.waypost.join(room)
@@ -42,7 +42,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await expect.poll(() => peersIn(alice)).toEqual([0])
   })
 
-  it('DHT rendezvous: stays in the room if the application joins it meanwhile', async () => {
+  it('does not make the client leave a room that the application has joined in the meantime', async () => {
     const room = newRoom()
     const [alice, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
     const library = await alice.waypost.join(room)
@@ -63,7 +63,7 @@ describe('content of a peer that shares no room with the reader', () => {
     expect(heard).toEqual(['thank you'])
   })
 
-  it(`DHT rendezvous: searches ${VISIT_ROOMS_MAX} rooms at most`, async () => {
+  it(`is looked for in at most ${VISIT_ROOMS_MAX} rooms`, async () => {
     const rooms = Array.from({ length: VISIT_ROOMS_MAX + 1 }, newRoom)
     const [alice, bob, host] = [await openPeer(edge.url), await openPeer(edge.url), await openPeer(edge.url)]
     await alice.waypost.join(rooms.at(-1) as string)
@@ -80,7 +80,7 @@ describe('content of a peer that shares no room with the reader', () => {
 })
 
 describe('announcement', () => {
-  it('announcement: has the region that the edge names, and the mesh node of the peer', async () => {
+  it("includes the region that the edge detected, and the peer's node id", async () => {
     const real = globalThis.fetch
     globalThis.fetch = async (input, init) => {
       const response = await real(input, init)

@@ -1,4 +1,5 @@
-// When a client publishes its records again. No client runs in this process, so the fake clock has no other timers to run for days.
+// Tests when a client renews its records. No client runs in this process, so the fake clock can advance by days without
+// running other timers.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
@@ -9,7 +10,7 @@ describe('republisher', () => {
     vi.useRealTimers()
   })
 
-  it('republisher: publishes again in the last quarter of the time, retries after a minute, and skips deleted entries', async () => {
+  it('renews in the last quarter of a lifetime, retries after a minute, and skips deleted entries', async () => {
     vi.useFakeTimers()
     const startMs = Date.now()
     const said: string[] = []
@@ -38,7 +39,7 @@ describe('republisher', () => {
     expect(said).toHaveLength(4)
   })
 
-  it('republisher: publishes soon after waking what became due while the device slept', async () => {
+  it('promptly renews entries that fell due while the device slept', async () => {
     vi.useFakeTimers()
     const closing = new AbortController()
     const publish = vi.fn(async () => undefined)

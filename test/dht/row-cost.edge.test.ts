@@ -1,11 +1,11 @@
-// The number of rows that DHT records write in a real shard. The platform bills each row.
+// Counts the rows that DHT records write in a real shard, because Cloudflare bills per row.
 
 import { expect, it } from 'vitest'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { headOf, keyOf, noise, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
 import { askShard, shardObject } from './shard-objects.edge.ts'
 
-/** A DHT record is a row, and its owner's quota another. Keys provided together are a row each, and two more for each shard. */
+/** A record writes its own row and its owner's quota row. A provider list writes one row per key, plus two per shard. */
 const DHT_ROWS = { put: 2, providedToShard: 2 } as const
 
 const PREFIX = '0110'
@@ -16,7 +16,7 @@ const longLived = { ttlSeconds: 40_000, bytes: noise('first', 10) }
 const put = (record: ReturnType<typeof valueRecord>) =>
   askShard(NETWORK, PREFIX, { kind: 'put', record, owner: peer })
 
-it('DHT rows: a record writes one row and one for its owner, and repeating or reading it writes nothing', async () => {
+it('writes two rows for a new record, and none for repeating or reading it', async () => {
   // The first record also creates the shard's tables and its alarm.
   await put(valueRecord(keyOf('first', PREFIX), { ...longLived, ttlSeconds: 3_600 }))
   const rows = await meterOf(shardObject(NETWORK, PREFIX))
@@ -31,7 +31,7 @@ it('DHT rows: a record writes one row and one for its owner, and repeating or re
   expect(await rows()).toEqual({ statements: 0, alarms: 0 })
 })
 
-it('DHT rows: each provided key writes one row, and each signature two more per shard', async () => {
+it('writes one row per provided key, plus two per shard for the list', async () => {
   await put(valueRecord(keyOf('first', PREFIX), { ...longLived, ttlSeconds: 3_600 }))
   const rows = await meterOf(shardObject(NETWORK, PREFIX))
   const keys = Array.from({ length: 64 }, (_, i) => keyOf(`provided ${i}`, PREFIX))

@@ -1,7 +1,7 @@
 // DHT records as a shard receives them. Their layout and keys are valid. Their signatures are random, since only the
 // Worker verifies them.
 
-import { KEY_BYTES } from '../../protocol/dht/shard-name.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type {
   IpnsRecord,
   Key,
@@ -70,7 +70,7 @@ export interface SignedTerms {
   readonly ttlSeconds?: number
 }
 
-/** protocol/dht/README.md has the layout. */
+/** The layout is documented in protocol/dht/README.md. */
 export function signedOf(key: Key, terms: SignedTerms) {
   const {
     kind = 'name',

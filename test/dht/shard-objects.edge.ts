@@ -2,7 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import type { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
-import { shardObjectName } from '../../protocol/dht/shard-name.ts'
+import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 
 const bindings = env as unknown as { readonly SHARDS: DurableObjectNamespace<DhtShard> }

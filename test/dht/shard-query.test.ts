@@ -1,8 +1,8 @@
-// Queries to shards that split, fail and move meanwhile. The caller's shard cache is empty or outdated.
+// Tests queries against shards that split and fail, with an empty or outdated cache of the shard tree.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { compareDistance, bitsOf as firstBits, KEY_BITS, ROOTS } from '../../protocol/dht/shard-name.ts'
+import { compareDistance, bitsOf as firstBits, KEY_BITS, ROOTS } from '../../protocol/dht/key-space.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import type { Key, ProvidedHead, ShardAnswer, ShardRequest, Verified } from '../../protocol/dht/types.ts'
@@ -84,7 +84,7 @@ function grow(trie: Trie, splits: readonly number[]): void {
 }
 
 describe('shard query', () => {
-  it('shard query: reaches the leaf of its key, also with an outdated cache', () => {
+  it('reaches the right leaf even with an outdated cache', () => {
     fc.assert(
       fc.property(anySplits, anySplits, fc.array(anyKey, { minLength: 1 }), (before, after, keys) => {
         const [trie, leaves] = [new Trie(), new ShardTreeCache()]
@@ -96,7 +96,7 @@ describe('shard query', () => {
     )
   })
 
-  it('shard query: one answer corrects an outdated cache', () => {
+  it('corrects an outdated cache with a single redirect', () => {
     const [trie, leaves] = [new Trie(), new ShardTreeCache()]
     for (const prefix of ['0000', '00000', '000000']) trie.split(prefix)
     expect(askAll(trie, leaves, [get(key(0))]).map(textOf)).toEqual(['0000000'])
@@ -105,7 +105,7 @@ describe('shard query', () => {
     expect(trie.calls).toBe(3)
   })
 
-  it('shard query: makes one call to each shard, for any number of requests', () => {
+  it('makes one call to each shard, for any number of requests', () => {
     const trie = new Trie()
     askAll(
       trie,
@@ -115,7 +115,7 @@ describe('shard query', () => {
     expect(trie.calls).toBe(4)
   })
 
-  it('shard query: repeats a failed call once, then returns an error', () => {
+  it('retries a failed call once, and then returns an error', () => {
     const fails = (times: number) => {
       let left = times
       const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(1))])
@@ -129,7 +129,7 @@ describe('shard query', () => {
     expect(fails(2)).toEqual([{ kind: 'refused', reason: 'internal', retryAfterMs: 1_000 }])
   })
 
-  it('shard query: ends even if a shard always answers `moved`', () => {
+  it('ends even if a shard always answers `moved`', () => {
     const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(0))])
     let version = 0
     for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
@@ -140,7 +140,7 @@ describe('shard query', () => {
     expect(inquiry.answers()).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 1_000 }])
   })
 
-  it('shard query: finds the nearest peers in other shards if the first one has too few', () => {
+  it('finds the nearest peers in other shards if the first one has too few', () => {
     fc.assert(
       fc.property(
         anySplits,
@@ -161,7 +161,7 @@ describe('shard query', () => {
     )
   })
 
-  it('shard query: sends each provided key to its own shard', () => {
+  it('sends each provided key to its own shard', () => {
     const trie = new Trie()
     grow(trie, [0, 0, 128])
     const keys = Array.from({ length: 256 }, (_, i) => ({ key: key(i), index: i, path: new Uint8Array() }))

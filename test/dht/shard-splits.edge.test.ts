@@ -1,5 +1,5 @@
-// Real shards that split under load. No read fails or misses an acknowledged record, even with an outdated shard cache
-// or after shards were evicted from memory.
+// Tests real shards that split under load. No read may fail or miss an acknowledged record, even with an outdated shard cache
+// or after shards have been evicted from memory.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -75,7 +75,7 @@ async function reader(network: string, acknowledged: ReadonlyMap<string, number>
 }
 
 describe('shards that split under load', () => {
-  it('shard split: loses no record, and fails no read', { timeout: 120_000 }, async () => {
+  it('lose no records and fail no reads', { timeout: 120_000 }, async () => {
     const network = 'splitting'
     const acknowledged = new Map<string, number>()
     const writers = Array.from({ length: 6 }, () => new EdgeCaller(network))
@@ -106,7 +106,7 @@ describe('shards that split under load', () => {
     expect(another.leaves.below('0110')).toEqual(leaves)
   })
 
-  it('shard split: keeps earlier providers and announcements', { timeout: 60_000 }, async () => {
+  it('keep the providers and announcements from before the split', { timeout: 60_000 }, async () => {
     const caller = new EdgeCaller('provided')
     const keys = Array.from({ length: 12 }, (_, at) => keyOf(at, '1111'))
     const head = headOf(peerOf(1), { createdMs: Date.now() })
@@ -131,7 +131,7 @@ describe('shards that split under load', () => {
     ).toMatchObject({ kind: 'stored', isNew: false, kept: 1 })
   })
 
-  it('shard: sets an alarm for the time when its record expires', async () => {
+  it("sets a shard's alarm for the time when its record expires", async () => {
     const prefix = '0001'
     await askShard('alarms', prefix, {
       kind: 'put',

@@ -1,4 +1,4 @@
-// The shard's store in SQLite: the compliance tests of every store, and the number of rows that it writes.
+// Runs the store compliance suite against SQLite, and counts the rows that the store writes.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { toSnakeCase } from 'drizzle-orm/casing'
@@ -42,8 +42,8 @@ function rowsOf(storage: DurableObjectStorage, work: () => void): number {
   return cursors.reduce((total, { rowsWritten }) => total + rowsWritten, 0)
 }
 
-describe('shard store: rows', () => {
-  it('shard store: a record writes two rows, a refresh writes one, and an early refresh writes nothing', async () => {
+describe('rows written by the shard store', () => {
+  it('are two for a new record, one for a refresh, and none for an early refresh', async () => {
     await inStorage((storage) => {
       const machine = new ShardMachine<undefined, undefined>(
         '0000',
@@ -82,8 +82,8 @@ describe('shard store: rows', () => {
   })
 })
 
-describe('shard store: migrations', () => {
-  it('shard store: its tables match the schema, and have no row ids if they have their own key', async () => {
+describe('shard store migrations', () => {
+  it('create tables that match the schema, without row ids where they have their own key', async () => {
     await inStorage((storage) => {
       const store = new SqliteShardStore(storage)
       store.setState({ records: 0, isParentDrained: false, isDrained: false })
@@ -106,7 +106,7 @@ describe('shard store: migrations', () => {
 })
 
 describe('unused shard', () => {
-  it('unused shard: reading from it stores nothing', async () => {
+  it('stores nothing when it is only read', async () => {
     const stub = shardObject('unwritten', '0000')
     const size = await runInDurableObject(stub, (_, { storage }) => storage.sql.databaseSize)
     await stub.ask([

@@ -1,4 +1,4 @@
-// Shards as real Durable Objects, called over RPC.
+// Tests shards as real Durable Objects, called over RPC.
 
 import { describe, expect, it } from 'vitest'
 import { headOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
@@ -7,7 +7,7 @@ import { askShard } from './shard-objects.edge.ts'
 const PREFIX = '0101'
 
 describe('shard', () => {
-  it('shard: answers the requests of one call in order', async () => {
+  it('answers the requests of one call in order', async () => {
     const [key, name, peer] = [keyOf(1, PREFIX), keyOf(2, PREFIX), peerOf(1)]
     const value = valueRecord(key)
     const signed = signedOf(name, { createdMs: Date.now(), peer })
@@ -25,7 +25,7 @@ describe('shard', () => {
     expect(answers[4]).toMatchObject({ bytes: signed.bytes })
   })
 
-  it('shard: lists providers, and their common head once', async () => {
+  it('lists providers, and includes a head that they share only once', async () => {
     const [a, b] = [keyOf(1, PREFIX), keyOf(2, PREFIX)]
     const head = headOf(peerOf(1), { createdMs: Date.now() })
     const [stored] = await askShard('providers', PREFIX, { kind: 'provide', head, keys: providedOf([a, b]) })
@@ -43,7 +43,7 @@ describe('shard', () => {
     })
   })
 
-  it('shard: finds the announcements nearest to a target', async () => {
+  it('finds the announcements nearest to a target', async () => {
     const keys = Array.from({ length: 40 }, (_, at) => keyOf(at, PREFIX))
     const records = keys.map((key) => signedOf(key, { kind: 'announcement', createdMs: Date.now() }))
     await askShard(

@@ -1,4 +1,4 @@
-// Every call of the DHT settles although the edge never answers.
+// Tests that every DHT call settles even though the edge never answers.
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

@@ -1,15 +1,15 @@
-// Values in the cache of the data centre. The Worker stores a value there when it is first read, and then needs no
-// shard. It stores no other records there.
+// Tests the data centre cache. The Worker puts a value there on its first read, so that later reads need no shard. Other kinds
+// of record are never cached there.
 
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { encodeValue } from '../../protocol/dht/records/value.ts'
-import { cachePlaceOf, keepValue } from '../../workers/dht/value-cache.ts'
+import { encodeValue } from '../../protocol/dht/records/record.ts'
+import { cacheUrlOf, cacheValue } from '../../workers/dht/verified-requests.ts'
 import { ask, newPeer, putRecord, putValue, randomBytes, signs, suite } from './http.edge.ts'
 
 const cache = (caches as unknown as { readonly default: Cache }).default
 const bytesOf = async (response: Response) => new Uint8Array(await response.arrayBuffer())
-const cachedAt = (network: string, key: Uint8Array) => cache.match(cachePlaceOf(network, key))
+const cachedAt = (network: string, key: Uint8Array) => cache.match(cacheUrlOf(network, key))
 
 /** Stores a value in the cache, and in no shard. */
 async function onlyCached(network: string, aheadMs = 600_000) {
@@ -17,13 +17,13 @@ async function onlyCached(network: string, aheadMs = 600_000) {
   const key = await suite.hash.sha256(value)
   const record = encodeValue({ code: 0x12, ttlSeconds: 600, value })
   const headers = { 'Cache-Control': 'public, max-age=600', 'X-Expires-At': `${Date.now() + aheadMs}` }
-  await cache.put(cachePlaceOf(network, key), new Response(record, { headers }))
+  await cache.put(cacheUrlOf(network, key), new Response(record, { headers }))
   const path = `/v1/dht/records/${peerIdText(key)}`
   return { key, value, path }
 }
 
 describe('value cache', () => {
-  it('value cache: answers a request for a value like its shard', async () => {
+  it('gives the same response for a value as its shard would', async () => {
     const { value, path } = await onlyCached('default')
     const head = await ask(`${path}?of=value`, { method: 'HEAD' })
     expect([head.status, await bytesOf(head)]).toEqual([200, new Uint8Array()])
@@ -36,7 +36,7 @@ describe('value cache', () => {
     expect([again.status, await bytesOf(again)]).toEqual([304, new Uint8Array()])
   })
 
-  it('value cache: is not used for signed records, for other networks, or after the value expired', async () => {
+  it('is not used for signed records, for other networks, or after the value expired', async () => {
     const [{ path }, over] = [await onlyCached('default'), await onlyCached('default', -1)]
     const statusOf = async (path: string, network?: string) =>
       (await ask(path, network === undefined ? {} : { network })).status
@@ -47,7 +47,7 @@ describe('value cache', () => {
     expect(await statusOf(`${path}?of=anything`)).toBe(400)
   })
 
-  it('value cache: stores a value after its first read, until it expires', async () => {
+  it('stores a value after its first read, until it expires', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(500)]
     const key = await suite.hash.sha256(bytes)
     await putValue(peer, bytes, '?ttl=600')
@@ -62,14 +62,14 @@ describe('value cache', () => {
   })
 })
 
-it('value cache: never stores signed records', async () => {
+it('never stores signed records', async () => {
   const peer = await newPeer()
   const name = await signs(peer)
   await putRecord(peer, name.key, name.bytes)
   for (const query of ['', '?of=signed'])
     expect((await ask(`/v1/dht/records/${peerIdText(name.key)}${query}`)).status).toBe(200)
   expect((await ask(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
-  keepValue(
+  cacheValue(
     'default',
     name.key,
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },

@@ -1,4 +1,4 @@
-// The DHT on devices whose date is wrong, against a real edge whose date is right.
+// Tests the DHT on devices whose date is wrong, against a real edge whose date is right.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -38,14 +38,17 @@ it.each([1, -1])('names keep working when the date is changed by %i day', async 
 it.each([
   [10, /the clock of this device is 240 hours ahead of the edge's/],
   [-10, /the clock of this device is 240 hours behind the edge's/],
-])('errors name the clock if the date is off by %i days, until it is put right', async (days, problem) => {
-  const ada = await openPeer(edge.url)
-  await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
-  await ada.waypost.close()
-  setClockAhead(days * DAY_MS)
-  const bob = await openPeer(edge.url)
-  await expect(bob.dht.publish('home', 'there', { ttlMs: HOUR_MS })).rejects.toThrow(problem)
-  await expect(bob.dht.resolve(ada.id, 'home')).rejects.toThrow(problem)
-  setClockAhead(0)
-  expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
-})
+])(
+  'blames the clock in errors if the date is off by %i days, until it is corrected',
+  async (days, problem) => {
+    const ada = await openPeer(edge.url)
+    await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
+    await ada.waypost.close()
+    setClockAhead(days * DAY_MS)
+    const bob = await openPeer(edge.url)
+    await expect(bob.dht.publish('home', 'there', { ttlMs: HOUR_MS })).rejects.toThrow(problem)
+    await expect(bob.dht.resolve(ada.id, 'home')).rejects.toThrow(problem)
+    setClockAhead(0)
+    expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
+  },
+)

@@ -4,7 +4,7 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { OFFENCE_LISTED_AT, OFFENCE_WEIGHTS } from '../../protocol/admin/blacklist/limits.ts'
-import { SHARD_CALL_REQUESTS_MAX } from '../../protocol/dht/shard/limits.ts'
+import { SHARD_CALL_REQUESTS_MAX } from '../../protocol/dht/shard/machine.ts'
 import { READS_REPORTED_AFTER_MS } from '../../protocol/dht/shard/monitor.ts'
 import { listingOf } from '../admin/blacklist/listings.edge.ts'
 import { deployedWith } from '../core/rooms.edge.ts'

@@ -87,7 +87,7 @@ export const calls = {
   },
   arrived: () => arrival.promise,
 
-  /** Bare node-datachannel. Resolves to an offer, or to the answer to one. */
+  /** Uses node-datachannel directly, as a baseline. Resolves to an offer, or to the answer to the given offer. */
   async bareDescribe(bytes: number, offer?: string) {
     const pc = new PeerConnection('bare', { iceServers: [], disableAutoNegotiation: true })
     bare = { pc, channel: pc.createDataChannel('bare', { negotiated: true, id: 0 }) }

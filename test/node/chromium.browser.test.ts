@@ -19,7 +19,7 @@ beforeAll(async () => {
 afterEach(() => browser?.closePages())
 afterAll(() => Promise.all([browser?.close(), edge?.stop()]))
 
-it.each(['Node', 'the page'])('Node and Chromium: talk by WebRTC when %s joins first', async (first) => {
+it.each(['Node', 'the page'])('connects Node and Chromium over WebRTC when %s joins first', async (first) => {
   const [node, page, name] = [await openNode(edge.url), await PageClient.open(browser), newRoom()]
   if (first === 'Node') await node.join(name)
   await page.joins(edge.url, name)
@@ -27,14 +27,14 @@ it.each(['Node', 'the page'])('Node and Chromium: talk by WebRTC when %s joins f
   await areDirect('webrtc', node)
   await expect.poll(async () => (await chat.send('hello')).via).toBe('direct')
   await page.hears('hello')
-  const heard = new Promise((resolve) => chat.on('message', resolve))
+  const onAddresses = new Promise((resolve) => chat.on('message', resolve))
   await page.sends('hello back')
-  expect(await heard).toBe('hello back')
+  expect(await onAddresses).toBe('hello back')
   await page.leaves()
   await expect.poll(() => transportsOf(node)).toEqual([])
 })
 
-it('Node without WebRTC: talks to Chromium by the relay, and says why', async () => {
+it('reaches Chromium through the relay when WebRTC is off, and reports why', async () => {
   const [node, page, name] = [
     await openNode(edge.url, { webrtc: false }),
     await PageClient.open(browser),

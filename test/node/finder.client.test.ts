@@ -1,4 +1,4 @@
-// `findPeers` with each source. Most tests have no edge.
+// Tests `findPeers` with each kind of source, mostly without an edge.
 
 import { randomUUID } from 'node:crypto'
 import dns from 'node:dns/promises'
@@ -10,7 +10,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import type { Endpoint } from '../../client/core/base/types.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { Waypost } from '../../client/index.ts'
-import { GroupKey } from '../../client/node/group-key.ts'
+import { GroupKey } from '../../client/node/finder.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
 import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../client/node.ts'
@@ -25,7 +25,7 @@ interface Member {
   readonly events: string[]
 }
 
-/** Without options it asks no source, and waits for others. */
+/** Without options, the member queries no sources and only waits for others to connect. */
 async function member(
   name: string,
   options: FindPeersOptions = {},
@@ -44,7 +44,7 @@ async function member(
 const sourcesOf = ({ finder }: Member) =>
   Object.fromEntries(finder.peers.map(({ id, source }) => [id, source]))
 
-it('mDNS: two peers find each other without an edge, talk directly, and notice when one leaves', async () => {
+it('finds a peer over mDNS without an edge, talks to it directly, and notices when it leaves', async () => {
   const name = randomUUID()
   const [alice, bob] = await Promise.all([member(name, { mdns: true }), member(name, { mdns: true })])
   await member(randomUUID(), { mdns: true })
@@ -57,7 +57,7 @@ it('mDNS: two peers find each other without an edge, talk directly, and notice w
   await expect.poll(() => alice.events.at(-1)).toBe(`leave ${bob.waypost.id}`)
 })
 
-it('list: dials an address until its peer starts, and again after that peer restarts', {
+it('dials a listed address until its peer starts, and again after that peer restarts', {
   tags: ['slow'],
 }, async () => {
   const [name, port] = [randomUUID(), await freePort()]
@@ -71,7 +71,7 @@ it('list: dials an address until its peer starts, and again after that peer rest
   }
 })
 
-it('sources: a peer at several addresses joins once, and a source that fails stops no other', async () => {
+it('reports a peer with several addresses once, and keeps using other sources when one fails', async () => {
   const name = randomUUID()
   const bob = await member(name)
   const list = [addressOf(bob.waypost), `${bob.waypost.id}@${addressOf(bob.waypost)}`]
@@ -85,10 +85,10 @@ it('sources: a peer at several addresses joins once, and a source that fails sto
     .poll(() => alice.events.filter((event) => /^(join|leave)/.test(event)))
     .toEqual([`join ${bob.waypost.id}`])
   expect(alice.events).toContain('broken: out of order')
-  expect(alice.events).toContain('own: "nonsense" is no host:port or id@host:port')
+  expect(alice.events).toContain('own: "nonsense" is not a valid address; use host:port or id@host:port')
 })
 
-it('DNS: finds the peers of TXT and SRV records', async () => {
+it('finds peers through DNS TXT and SRV records', async () => {
   const name = randomUUID()
   const [bob, carol] = [await member(name), await member(name)]
   const port = await freePort()
@@ -120,7 +120,7 @@ it('DNS: finds the peers of TXT and SRV records', async () => {
   await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'dns', [carol.waypost.id]: 'dns' })
 })
 
-it('own source: finds a peer that a JSON-RPC server of a blockchain names', async () => {
+it('finds a peer through a custom source that queries a blockchain over JSON-RPC', async () => {
   const name = randomUUID()
   const bob = await member(name)
   const text = Buffer.from(`${bob.waypost.id}@${addressOf(bob.waypost)}`)
@@ -135,7 +135,9 @@ it('own source: finds a peer that a JSON-RPC server of a blockchain names', asyn
   await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'contract' })
 })
 
-it('edge and DHT: each finds a peer, and the links outlast the edge', { tags: ['slow'] }, async () => {
+it('finds peers through the edge and through the DHT, with links that outlast the edge', {
+  tags: ['slow'],
+}, async () => {
   const edge = await LocalEdge.start()
   onTestFinished(() => edge.stop())
   const name = randomUUID()
@@ -158,18 +160,20 @@ it('edge and DHT: each finds a peer, and the links outlast the edge', { tags: ['
   expect(await viaBetween(alice.waypost, bob.waypost)).toBe('direct')
 })
 
-it('finder: refuses another id than the address names, and ids that `accept` refuses', async () => {
+it('refuses a peer whose id differs from the one in its address, and ids that `accept` rejects', async () => {
   const name = randomUUID()
   const [bob, carol] = [await member(name), await member(name, { accept: () => false })]
   const alice = await member(name, {
     list: [`${carol.waypost.id}@${addressOf(bob.waypost)}`, addressOf(carol.waypost)],
   })
-  await expect.poll(() => alice.events.join()).toContain(`another peer answers there: ${bob.waypost.id}`)
+  await expect
+    .poll(() => alice.events.join())
+    .toContain(`a different peer answered at this address: ${bob.waypost.id}`)
   await expect.poll(() => alice.events.join()).toContain('accept this id?')
   expect([alice, bob, carol].flatMap(({ finder }) => finder.peers)).toEqual([])
 })
 
-/** Mallory has heard the tag of the group, and dials the victim. She may claim another id. */
+/** Mallory has overheard the group's tag and dials the victim, possibly claiming another peer's id. */
 async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const host = hostOf(await openNode(NO_EDGE, { webrtc: false }), 'node')
   const { bytes } = hostOf(claimed ?? victim, 'node').self
@@ -190,7 +194,7 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   return { host, tab, key }
 }
 
-it('finder: does not show a peer that knows the tag but not the name, or that returns our own proof', async () => {
+it('does not report a peer that knows the tag but not the name, or that replays our own proof', async () => {
   const name = randomUUID()
   const alice = await member(name)
   const { host, tab, key } = await intrude(alice.waypost, name)
@@ -201,7 +205,7 @@ it('finder: does not show a peer that knows the tag but not the name, or that re
   expect(alice.events).toEqual([])
 })
 
-it('finder: gives no link to a peer that claims an id without its key', async () => {
+it('gives no link to a peer that claims an id without its key', async () => {
   const [name, bob] = [randomUUID(), await openNode(NO_EDGE, { webrtc: false })]
   const alice = await member(name, { accept: (id) => id === bob.id })
   await intrude(alice.waypost, name, bob)
@@ -211,7 +215,7 @@ it('finder: gives no link to a peer that claims an id without its key', async ()
   expect(alice.waypost.status().links).toEqual([])
 })
 
-it('finder: a stranger that claims the id of a linked peer does not get its messages', async () => {
+it("does not deliver a linked peer's messages to a stranger that claims its id", async () => {
   const name = randomUUID()
   const bob = await member(name)
   const alice = await member(name, { list: [addressOf(bob.waypost)] })
@@ -220,7 +224,7 @@ it('finder: a stranger that claims the id of a linked peer does not get its mess
   expect(await viaBetween(alice.waypost, bob.waypost)).toBe('direct')
 })
 
-it('mDNS: a flood of answers from one address is reported as a few addresses, without system ports', async () => {
+it('reports only a few addresses, and no system ports, from an mDNS flood by one host', async () => {
   const [tag, reports] = [randomUUID(), [] as (readonly string[])[]]
   const mdns = new Mdns(tag, 4_000, (addresses) => reports.push(addresses))
   const attacker = makeDnsSocket()
@@ -244,7 +248,7 @@ it('mDNS: a flood of answers from one address is reported as a few addresses, wi
   expect(reports[0]?.length).toBeLessThanOrEqual(16)
 })
 
-it('findPeers: says what is wrong with its arguments', async () => {
+it('explains what is wrong with invalid arguments to findPeers', async () => {
   const waypost = await openNode(NO_EDGE, { webrtc: false, token: () => 'token' })
   expect(() => findPeers(waypost, 'group')).toThrow('needs `accept`')
   expect(() => findPeers(waypost, '')).toThrow('name of the group')

@@ -1,9 +1,9 @@
-// The formats of Node peers: frames on TCP, addresses, and the choice of transport.
+// Tests the TCP framing, address parsing and transport selection of Node peers.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { gatewayIn } from '../../client/node/gateway.ts'
-import { isOnLink, mayDial } from '../../client/node/own-addresses.ts'
+import { isOnLink, mayDial } from '../../client/node/local-addresses.ts'
+import { gatewayIn } from '../../client/node/port-mapping.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import {
   abilitiesIn,
@@ -16,7 +16,7 @@ import { FrameReader, frameHeader } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { transportsBetween } from '../../protocol/node/transports.ts'
 
-it('frames: are the same wherever the stream is cut', () => {
+it('reads the same frames wherever the stream is split', () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 8 })
   const property = fc.property(payloads, fc.integer({ min: 1, max: 400 }), (all, size) => {
     const stream = Buffer.concat(all.flatMap((payload) => [frameHeader('bulk', payload.length), payload]))
@@ -27,20 +27,20 @@ it('frames: are the same wherever the stream is cut', () => {
   fc.assert(property)
 })
 
-it('frames: an unknown kind or a length above the limit is refused at the header', () => {
+it('rejects an unknown frame kind or an excessive length as soon as it reads the header', () => {
   expect([...frameHeader('hello', 0x01_02_03)]).toEqual([3, 1, 2, 3])
   for (const header of [Uint8Array.of(8, 0, 0, 0), frameHeader('control', 65)])
     expect(() => [...new FrameReader(64).read(header)]).toThrow(WireError)
 })
 
-it('addresses: are read and written, and invalid ones are refused', () => {
+it('parses and formats addresses, and rejects invalid ones', () => {
   for (const text of ['10.0.0.1:4000', '[2001:db8::1]:443', 'peer.example.com:1'])
     expect(addressText(parseAddress(text) ?? { host: '', port: 0 })).toBe(text)
   for (const text of ['host', 'host:0', 'host:65536', 'noid@host:1', '::1:80', 'a b:1', 7])
     expect(parseAddress(text)).toBeUndefined()
 })
 
-it('offer: names a bounded number of addresses', () => {
+it('takes a bounded number of addresses from an offer', () => {
   const addresses = Array.from({ length: 50 }, (_, i) => ({ host: '10.0.0.1', port: 2_000 + i }))
   const own = { token: 'ab'.repeat(32), punch: { host: '203.0.113.1', port: 12_345 }, addresses }
   expect(tcpDescriptionIn(`v=0\r\n${tcpLine(own)}`)).toEqual({
@@ -50,7 +50,7 @@ it('offer: names a bounded number of addresses', () => {
   expect(abilitiesIn(tcpLine(own))).toEqual({ tcp: true, webrtc: false })
 })
 
-it('dialling: refuses this machine, metadata services, names and system ports in the offer of a peer', () => {
+it('refuses to dial loopback addresses, metadata services, host names and system ports', () => {
   for (const host of [
     '127.0.0.2',
     '::1',
@@ -64,11 +64,11 @@ it('dialling: refuses this machine, metadata services, names and system ports in
   expect([22, 443, 4_000].map((port) => mayDial({ host: '192.168.1.2', port }))).toEqual([false, true, true])
 })
 
-it('mDNS: counts only senders in the subnet of an interface', () => {
+it('accepts mDNS senders only from the subnet of a local interface', () => {
   expect(['127.0.0.1', '8.8.8.8'].map(isOnLink)).toEqual([true, false])
 })
 
-it('transports: follow the table, and end with the relay', () => {
+it('tries transports in the documented order, ending with the relay', () => {
   const [node, browser] = [
     { tcp: true, webrtc: true },
     { tcp: false, webrtc: true },
@@ -82,6 +82,6 @@ it.each([
   ['Linux', 'Iface\tDestination\tGateway\ntun0\t00000000\t00000000\t0001\neth0\t00000000\t0101A8C0\t0003\n'],
   ['macOS', 'Destination  Gateway\ndefault      link#17\ndefault      192.168.1.1   UGScg  en0\n'],
   ['Windows', '   0.0.0.0      0.0.0.0   192.168.1.1   192.168.1.20   25\r\n'],
-])('default gateway: is read from the routes of %s', (_system, table) => {
+])('reads the default gateway from the routing table of %s', (_system, table) => {
   expect(gatewayIn(table)).toBe('192.168.1.1')
 })

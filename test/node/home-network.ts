@@ -1,4 +1,5 @@
-// A home network in the laboratory: port mapping with miniupnpd as the router, prediction of ports, and peers without the internet.
+// An emulated home network, used to test port mapping against miniupnpd, port prediction, and peer discovery without internet
+// access.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -43,7 +44,7 @@ upnp_nat_chain=in
 upnp_nat_postrouting_chain=out
 allow 1024-65535 192.168.0.0/16 1024-65535
 `
-/** Each rule makes the router deaf to the protocols before this one. */
+/** Each rule makes the router ignore the protocols that would be tried before this one. */
 const PROTOCOLS = { pcp: undefined, 'nat-pmp': 'udp dport 5351 @th,64,8 2 drop', upnp: 'udp dport 5351 drop' }
 
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
@@ -70,7 +71,7 @@ async function mapping(print: Print): Promise<string[]> {
     const portMapping = protocol !== 'none'
     const id = await home('connect', edge, { port: PORT, portMapping })
     if (portMapping) await home('mapping', 0)
-    // The clock returns, because the edge would refuse it. The timer of the renewal fires in between.
+    // The clock is moved forward to fire the renewal timer, and then back, because the edge would reject the wrong date.
     await home('jump', LEASE_SECONDS * 500)
     const lease = portMapping ? await home('mapping', 1) : undefined
     await home('jump', -LEASE_SECONDS * 500)

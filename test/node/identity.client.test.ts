@@ -1,4 +1,4 @@
-// `waypost/node`: identities in a folder of the application's choice.
+// Tests that `waypost/node` stores identities in a folder that the application chooses.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { connect } from '../../client/node.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
-it('identity: keeps its id in its folder, and has another one in another folder', async () => {
+it('keeps the same id in one directory, and gets a different id in another', async () => {
   const edge = await LocalEdge.start()
   const folders = [1, 2].map(() => mkdtempSync(join(tmpdir(), 'waypost-node-')))
   const [first = '', second = ''] = folders

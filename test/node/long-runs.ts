@@ -1,4 +1,5 @@
-// Node peers behind emulated NATs, and their speed in megabytes. test/nat/README.md says what the NAT runs need. `home` also needs miniupnpd.
+// Long runs that test Node peers behind emulated NATs and measure their throughput. test/nat/README.md lists what the NAT runs
+// need; `home` also needs miniupnpd.
 
 import { behind } from '../nat/long-runs.ts'
 import { TYPES } from '../nat/pairs.ts'

@@ -1,4 +1,5 @@
-// Every ordered pair of NAT types, without TURN: Node with Node, and Node with Chromium. Six pairs run side by side.
+// Connects every ordered pair of NAT types without TURN, both between Node peers and between Node and Chromium. Six pairs run
+// in parallel.
 
 import type { Page } from 'playwright-core'
 import type { Transport } from '../../client/node.ts'
@@ -25,7 +26,7 @@ interface Matrix {
 const DIRECT_WITHIN_MS = 14_000
 const WATCHED_MS = 4_000
 
-/** The laboratory's cone NATs let TCP in only from where it was sent to. */
+/** The emulated cone NATs accept incoming TCP only from addresses that the host has sent to. */
 function betweenNodes(one: Type, other: Type): Transport {
   if (one === 'public' || other === 'public') return 'tcp'
   if (one !== 'symmetric' && other !== 'symmetric') return 'tcp-punched'

@@ -4,7 +4,7 @@ import { expect, onTestFinished } from 'vitest'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus, type Transport } from '../../client/node.ts'
 
-/** Nothing listens there. */
+/** An address at which nothing listens. */
 export const NO_EDGE = 'http://127.0.0.1:9'
 
 export async function openNode(edge: string, options: NodeOptions = {}): Promise<Waypost> {
@@ -26,7 +26,7 @@ export async function areDirect(transport: Transport, ...clients: readonly Waypo
 
 export const addressOf = (waypost: Waypost) => `127.0.0.1:${nodeStatus(waypost).port}`
 
-/** Sends a request on a channel of the client. Resolves to the way that it took. */
+/** Sends a request on one of the client's channels, and resolves to the route that it took. */
 export async function viaBetween(from: Waypost, to: Waypost): Promise<unknown> {
   const stop = to.channel('via').on('message', (_, { via }) => via)
   return from

@@ -1,4 +1,4 @@
-// The lease of a mapped port, against a router on a real UDP socket. The clock moves by hand.
+// Tests port mapping leases against a fake router on a real UDP socket, with a manually advanced clock.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -14,7 +14,7 @@ async function renewalsReach(mapping: PortMapping, renewals: number): Promise<vo
 }
 
 it.each(['pcp', 'nat-pmp'] as const)(
-  '%s: renews a lease of an hour twice an hour for a day, and removes it',
+  'renews a one-hour %s lease every half hour for a day, and then removes it',
   async (protocol) => {
     using router = await TestRouter.start(protocol, 5_000)
     const mapping = new PortMapping(4_000, router.gateway)
@@ -30,13 +30,13 @@ it.each(['pcp', 'nat-pmp'] as const)(
   },
 )
 
-it('port mapping: removes a mapping that was granted while it closed', async () => {
+it('removes a mapping that was granted while it was closing', async () => {
   using router = await TestRouter.start('pcp', 5_000)
   await new PortMapping(4_000, router.gateway).close()
   expect(router.requests.map(({ seconds }) => seconds)).toEqual([3_600, 0])
 })
 
-it('router answers: short datagrams, our own request, and answers with another nonce grant nothing', () => {
+it('ignores short datagrams, echoes of our own request, and responses with another nonce', () => {
   const request = {
     host: '192.168.1.2',
     port: 4_000,

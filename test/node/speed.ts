@@ -1,4 +1,5 @@
-// The speed of a stream from a Node process to another one and to Chromium, beside bare node-datachannel. The receiver takes the time.
+// Measures stream throughput from a Node process to another one and to Chromium, with plain node-datachannel as the baseline.
+// The receiver does the timing.
 
 import type { Page } from 'playwright-core'
 import type { NodeOptions } from '../../client/node.ts'

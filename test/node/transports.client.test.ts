@@ -1,4 +1,4 @@
-// Direct links between Node peers that meet in a room: TCP, WebRTC, and the fallbacks.
+// Tests direct links between Node peers that meet in a room, over TCP, WebRTC and their fallbacks.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -32,7 +32,7 @@ async function meet(
   return [await open(first), await open(second)]
 }
 
-/** Returns the sockets that servers of this process accept from now on. `refuses`: they are closed at once. */
+/** Returns a live list of the sockets that this process accepts from now on. With `refuses`, they are closed immediately. */
 function watchAccepted(refuses = false): Socket[] {
   const sockets: Socket[] = []
   const { emit } = Server.prototype as { emit(...args: unknown[]): boolean }
@@ -56,7 +56,7 @@ it.each([
   ['webrtc', { tcp: false }, {}],
   ['webrtc', {}, { tcp: false }],
 ] as const)(
-  'node peers: use %s with the options %j and %j, and carry a file intact',
+  'uses %s with the options %j and %j, and transfers a file intact',
   async (transport, first, second) => {
     const [alice, bob] = await meet(first, second)
     await areDirect(transport, alice, bob)
@@ -70,38 +70,38 @@ it.each([
   },
 )
 
-it('node peers: fall back to WebRTC if no TCP connection opens', async () => {
+it('falls back to WebRTC if no TCP connection opens', async () => {
   const refused = watchAccepted(true)
   await areDirect('webrtc', ...(await meet({}, {})))
   expect(refused.length).toBeGreaterThan(0)
 })
 
-it('node peers: without a common transport, talk by the relay and say why', async () => {
+it('uses the relay when there is no common transport, and reports why', async () => {
   const [alice, bob] = await meet({ webrtc: false }, { tcp: false })
   expect(await viaBetween(bob, alice)).toBe('relay')
   await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
   expect(alice.status().report).toMatchObject({ node: { webrtc: 'off', connections: [] } })
 })
 
-it('node peer: talks by the relay to a client of `waypost`, which has no WebRTC in Node', async () => {
+it('uses the relay to reach a plain `waypost` client, which has no WebRTC in Node', async () => {
   const [, bob] = await meet(await openClient(edge.url), {})
   await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
 })
 
-it('relayOnly: opens no port, and declines direct connections', async () => {
+it('opens no port and declines direct connections with relayOnly', async () => {
   const [alice, bob] = await meet({ relayOnly: true }, {})
   await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'relay-only' }])
   expect(nodeStatus(alice)).toMatchObject({ port: undefined, addresses: [] })
 })
 
-it('TCP: carries no plain text, loses nothing when its socket is reset, and connects again', async () => {
+it('encrypts TCP traffic, loses nothing when the socket is reset, and reconnects', async () => {
   const sockets = watchAccepted()
   const [alice, bob] = await meet({ webrtc: false }, { webrtc: false })
   await areDirect('tcp', alice, bob)
   const wire: Buffer[] = []
   for (const socket of sockets) socket.on('data', (chunk: Buffer) => wire.push(chunk))
-  const heard: unknown[] = []
-  for (const each of [alice, bob]) each.channel('chat').on('message', (text) => void heard.push(text))
+  const onAddresses: unknown[] = []
+  for (const each of [alice, bob]) each.channel('chat').on('message', (text) => void onAddresses.push(text))
   const secret = 'a secret '.repeat(100)
   await alice.channel('chat').send(secret, { to: bob.id })
   await bob.channel('chat').send(secret, { to: alice.id })
@@ -112,12 +112,12 @@ it('TCP: carries no plain text, loses nothing when its socket is reset, and conn
   const sending = numbers.map((number) => alice.channel('chat').send(number, { to: bob.id }))
   for (const socket of sockets.splice(0)) if (!socket.destroyed) socket.resetAndDestroy()
   await Promise.all(sending)
-  await expect.poll(() => heard.slice(2)).toEqual(numbers)
+  await expect.poll(() => onAddresses.slice(2)).toEqual(numbers)
   await expect.poll(() => sockets.length).toBeGreaterThan(0)
   await areDirect('tcp', alice, bob)
 })
 
-it('TCP port: answers a stranger with nothing, and connects peers during a flood of silent sockets', async () => {
+it('sends nothing to strangers on its TCP port, and still connects peers during a flood of idle sockets', async () => {
   const alice = await openNode(edge.url, { webrtc: false })
   const open = () => {
     const socket = connectTcp(nodeStatus(alice).port ?? 0, '127.0.0.1').on('error', () => {})
@@ -137,13 +137,13 @@ it('TCP port: answers a stranger with nothing, and connects peers during a flood
   await expect.poll(() => transportsOf(alice)).toEqual(['tcp'])
 })
 
-it('edge: tells a caller its address', async () => {
+it('learns its public address from the edge', async () => {
   const response = await fetch(`${edge.url}/v1/address`, { headers: comingFrom('203.0.113.7') })
   expect(await response.json()).toEqual({ address: '203.0.113.7' })
   expect(response.headers.get('Cache-Control')).toBe('no-store')
 })
 
-it('connect: says what is wrong with its options', async () => {
+it('explains what is wrong with invalid options to connect', async () => {
   const { port = 0 } = nodeStatus(await openNode(edge.url))
   await expect(connect(edge.url, { port })).rejects.toThrow(`cannot listen on port ${port}: it is in use`)
   await expect(connect(edge.url, { port: 70_000 })).rejects.toThrow(RangeError)

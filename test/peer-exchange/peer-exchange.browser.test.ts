@@ -1,5 +1,5 @@
-// Peer exchange between browsers whose only edge is killed. Carol names a second edge to Bob, and
-// Bob names it to Alice over their direct link.
+// Tests peer exchange between browsers whose only edge is killed. Carol recommends a second edge to Bob, who passes it on to
+// Alice over their direct link.
 
 // @module-tag slow
 
@@ -31,7 +31,7 @@ afterAll(async () => {
 const told = async (peer: PageClient) =>
   ((await peer.report()).edges ?? []).flatMap(({ url, learnt }) => (learnt ? [url] : []))
 
-it('browser client: learns of another edge over a direct link after its own fails', async () => {
+it('learns of another edge over a direct link after its own edge fails', async () => {
   const [alice, bob, carol] = [
     await PageClient.open(browser),
     await PageClient.open(browser),

@@ -1,4 +1,5 @@
-// Clients learn of edges and peers from each other. So a client that was given one edge can use another when its own fails.
+// Clients learn about edges and peers from each other, so a client that was configured with one edge can switch to another
+// when it fails.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -41,7 +42,7 @@ const uses = (waypost: Waypost, edge: LocalEdge) =>
   expect.poll(() => waypost.status().edge, { timeout: 30_000 }).toBe(`${edge.url}/`)
 
 describe('a client that was given one edge', () => {
-  it('client: connects after a restart through an edge that a peer named', {
+  it('connects through a recommended edge after a restart', {
     tags: ['slow'],
     timeout: 120_000,
   }, async () => {
@@ -69,7 +70,7 @@ describe('a client that was given one edge', () => {
     }
   })
 
-  it('client: moves to an edge that a peer named when its own fails, and later returns', {
+  it('moves to a recommended edge when its own fails, and later returns', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {
@@ -90,7 +91,7 @@ describe('a client that was given one edge', () => {
 })
 
 describe('peers()', () => {
-  it('peers(): returns announced peers that other peers or the edge know', async () => {
+  it('returns announced peers that other peers or the edge know', async () => {
     const clients = [await openPeer(first.url), await openPeer(both()), await openPeer(first.url)]
     const [alice, bob, carol] = clients as [DhtPeer, DhtPeer, DhtPeer]
     const room = newRoom()

@@ -9,7 +9,7 @@ import type { Plugin } from 'vitest/config'
 
 const BITS = 4
 const NAME = `places of ${BITS} bits`
-const FILE = /\/protocol\/dht\/limits\.ts$/
+const FILE = /\/protocol\/dht\/mesh\/crypto\/node-id\.ts$/
 
 function cheapened(code: string): string {
   const cheap = code.replace(/(DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, `$1${BITS}`)

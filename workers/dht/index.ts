@@ -1,7 +1,7 @@
-// The DHT: records and providers that every peer can look up.
+// The DHT feature of the Worker, which stores records and provider lists that any peer can look up.
 
+import { SITE_SETTINGS } from '../../protocol/dht/region-query.ts'
 import { SHARD_SETTINGS } from '../../protocol/dht/shard/config.ts'
-import { SITE_SETTINGS } from '../../protocol/dht/sites.ts'
 import type { EdgeFeature } from '../core/feature.ts'
 import { peerSample } from './peer-sample.ts'
 import { dhtRoutes } from './routes.ts'
@@ -13,8 +13,3 @@ export const dht: EdgeFeature = {
   routes: dhtRoutes,
   bootstrap: peerSample,
 }
-
-// For features that are built on the DHT.
-export { cidOf, namedKey } from './record-keys.ts'
-export { askShards } from './shard-client.ts'
-export { withSource } from './verified-requests.ts'

@@ -1,14 +1,11 @@
-// A few peers of a network, for clients that look for other edges and peers. Only peers that published an
-// announcement are in it, from as many regions as possible.
+// Adds a sample of the network's peers to /v1/bootstrap, for clients that are looking for other peers and edges. The sample
+// contains only peers that have published an announcement, drawn from as many regions as possible.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import {
-  BOOTSTRAP_PEERS_AGE_MS,
-  BOOTSTRAP_PEERS_MAX,
-  BOOTSTRAP_PEERS_NETWORKS,
-  DHT_CLOSEST_MAX,
-} from '../../protocol/dht/limits.ts'
+import { BOOTSTRAP_PEERS_AGE_MS, BOOTSTRAP_PEERS_MAX, DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
+import { shuffled } from '../../protocol/dht/provider-selection.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readRecord } from '../../protocol/dht/records/record.ts'
 import type { ShardAnswer } from '../../protocol/dht/types.ts'
@@ -27,6 +24,9 @@ import {
 } from '../core/schema.ts'
 import { askShards } from './shard-client.ts'
 
+/** Most networks whose samples are cached, at about ten kilobytes each. */
+const BOOTSTRAP_PEERS_NETWORKS = 256
+
 const Peer = object({ id: peerId, region: text(), record: base64url })
 type SampledPeer = TypeOf<typeof Peer>
 
@@ -35,13 +35,15 @@ interface Known {
   readonly peers: readonly SampledPeer[]
 }
 
-/** By network. An isolate asks the shards once in a while, however many clients ask it. */
-const known = new Map<string, Known>()
+/** Cached samples by network, so that the load on the shards does not grow with the number of clients. */
+const known = new BoundedMap<string, Known>(BOOTSTRAP_PEERS_NETWORKS)
 
 export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
-  query: { peers: described('Adds a few peers that announced themselves', only('1')) },
+  query: { peers: described('Set to 1 to include a sample of announced peers', only('1')) },
   fields: {
-    peers: optional(described('If asked for with `peers=1`, and the edge is open', list(Peer))),
+    peers: optional(
+      described('A sample of announced peers. Present only with `peers=1` on an open edge', list(Peer)),
+    ),
   },
   answer: async (c) =>
     c.req.query('peers') === '1' && accessMode(c) === 'open' ? { peers: await samplePeers(c) } : {},
@@ -52,21 +54,14 @@ async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
   const nowMs = Date.now()
   let sample = known.get(network)
   if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_AGE_MS) {
-    // Meanwhile, other requests get the old sample.
-    if (sample !== undefined) keep(network, { ...sample, atMs: nowMs })
+    // Let concurrent requests use the old sample while this one refreshes it.
+    if (sample !== undefined) known.set(network, { ...sample, atMs: nowMs })
     const target = crypto.getRandomValues(new Uint8Array(32))
     const [answer] = await askShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
     sample = { atMs: nowMs, peers: peersIn(answer) }
-    keep(network, sample)
+    known.set(network, sample)
   }
   return diverse(sample.peers, BOOTSTRAP_PEERS_MAX)
-}
-
-function keep(network: string, sample: Known): void {
-  known.delete(network)
-  known.set(network, sample)
-  const [oldest] = known.keys()
-  if (known.size > BOOTSTRAP_PEERS_NETWORKS && oldest !== undefined) known.delete(oldest)
 }
 
 function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
@@ -80,25 +75,21 @@ function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
   })
 }
 
-/** Returns up to `most` peers. Regions take turns. Within a region, the choice is random. */
+/** Picks up to `max` peers round-robin across regions, choosing at random within each region. */
 export function diverse(
   peers: readonly SampledPeer[],
-  most: number,
+  max: number,
   random: () => number = Math.random,
 ): SampledPeer[] {
-  const shuffled = peers
-    .map((peer) => ({ peer, at: random() }))
-    .sort((one, other) => one.at - other.at)
-    .map(({ peer }) => peer)
   const seen = new Map<string, number>()
   const turnOf = ({ region }: SampledPeer) => {
     const turn = seen.get(region) ?? 0
     seen.set(region, turn + 1)
     return turn
   }
-  const turns = shuffled.map((peer) => ({ peer, turn: turnOf(peer) }))
+  const turns = shuffled(peers, random).map((peer) => ({ peer, turn: turnOf(peer) }))
   return turns
     .sort((one, other) => one.turn - other.turn)
-    .slice(0, most)
+    .slice(0, max)
     .map(({ peer }) => peer)
 }

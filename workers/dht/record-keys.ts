@@ -1,7 +1,8 @@
-// Reads the key in a request: the CID of content, the PeerId of a peer, or the multihash of any key.
+// Parses the key in a request path, which may be a CID, a PeerId or a bare multihash.
 
 import { CID } from 'multiformats/cid'
 import { isPeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { BLAKE3, type HashCode, type Key, SHA2_256 } from '../../protocol/dht/types.ts'
 
 export interface NamedKey {
@@ -10,11 +11,9 @@ export interface NamedKey {
   readonly hashCode: HashCode
 }
 
-const KEY_BYTES = 32
-
-/** Returns undefined if the text is no key, or its hash function is not used here. */
+/** Returns undefined if the text is not a valid key or uses an unsupported hash function. */
 export function namedKey(text: string): NamedKey | undefined {
-  // PeerIds and keys of names are multihashes without a CID around them.
+  // PeerIds and the keys of names are bare multihashes rather than CIDs.
   if (isPeerId(text)) return { key: parsePeerId(text), hashCode: SHA2_256 }
   const { code, digest } = cidOf(text)?.multihash ?? {}
   if (digest?.length !== KEY_BYTES || (code !== SHA2_256 && code !== BLAKE3)) return undefined

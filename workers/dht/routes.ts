@@ -1,5 +1,5 @@
-// The DHT over HTTP: records by key, the peers closest to a target, and the providers of a key. Reads need no pass.
-// Writes are verified before a shard sees them.
+// The DHT's HTTP API, for storing and fetching records, finding the peers closest to a key, and listing a key's providers.
+// Reads need no pass. Writes are verified before they reach a shard.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -14,9 +14,8 @@ import {
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
 import { PROVIDED_LIST_BYTES_MAX, readProvidedList } from '../../protocol/dht/records/provider-list.ts'
-import { RECORD_BYTES_MAX } from '../../protocol/dht/records/record.ts'
-import { encodeValue, readValue } from '../../protocol/dht/records/value.ts'
-import type { DhtAnswer, DhtQuestion, DhtRefusal } from '../../protocol/dht/types.ts'
+import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
+import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types.ts'
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
@@ -42,20 +41,20 @@ import {
 import { type NamedKey, namedKey } from './record-keys.ts'
 import { ask } from './verified-requests.ts'
 
-/** A name or an announcement, signed by its owner. Other bodies are values. */
+/** The media type of signed records (names and announcements). Plain values are sent as octet streams. */
 const RECORD_TYPE = 'application/vnd.waypost.record'
 
 const Stored = object({ expiresAt: ms, isNew: flag }, 'Stored')
 const ClosestPeers = object({ peers: list(object({ id: peerId, record: base64url })) }, 'ClosestPeers')
 const Providers = object(
   {
-    heads: described('Signed announcements', list(base64url)),
+    heads: described('The signed heads of the provider lists', list(base64url)),
     providers: list(
       object({
         peer: peerId,
-        head: described('Which of the announcements', count),
+        head: described('Index into `heads`', count),
         index: count,
-        path: described('Proves that the key is in the announcement', base64url),
+        path: described('Merkle path that proves that the list contains the key', base64url),
         expiresAt: ms,
       }),
     ),
@@ -65,13 +64,13 @@ const Providers = object(
 
 const network = networkName
 const key = described('A CID, a PeerId, or the multihash of any key', text())
-const limit = (most: number) =>
-  described('How many at most', integer({ minimum: 1, maximum: most, default: most }))
+const limit = (max: number) =>
+  described('Maximum number of results', integer({ minimum: 1, maximum: max, default: max }))
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
 const WRITE: Pick<Route, 'access' | 'answers' | 'errors'> = {
   access: { right: 'dht' },
-  answers: { 200: json('It was stored before', Stored), 201: json('It is stored', Stored) },
+  answers: { 200: json('The record was already stored', Stored), 201: json('The record was stored', Stored) },
   errors: {
     400: ['bad-name', 'malformed'],
     403: ['wrong-key', 'wrong-signature'],
@@ -91,7 +90,7 @@ export const dhtRoutes: Routes = {
     query: {
       network,
       ttl: described(
-        'Seconds that a value is stored',
+        'How long to store a value, in seconds',
         integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MAX.value, default: DHT_TTL_SECONDS_MAX.value }),
       ),
     },
@@ -99,17 +98,20 @@ export const dhtRoutes: Routes = {
     handler: putRecord,
   },
   'GET /v1/dht/records/:key': {
-    summary: 'Get what is stored under a key',
+    summary: 'Get the value or signed record under a key',
     access: { right: 'dht', anonymous: true },
     path: { key },
-    query: { network, of: described('Which, if there are both', oneOf(['signed', 'value'])) },
-    headers: { 'If-None-Match': described('The ETag of the copy that the client has', text()) },
+    query: { network, of: described('Which kind to return if the key has both', oneOf(['signed', 'value'])) },
+    headers: { 'If-None-Match': described('The ETag of the cached copy', text()) },
     answers: {
       200: {
         ...bytes('A value or a signed record', OCTETS, RECORD_TYPE),
-        headers: { ETag: 'Of these bytes', 'X-Expires-At': 'Milliseconds since 1970' },
+        headers: {
+          ETag: 'Identifies this version of the record',
+          'X-Expires-At': 'When the record expires, in milliseconds since 1970',
+        },
       },
-      304: { description: 'The copy of the client is current' },
+      304: { description: 'The cached copy is still current' },
     },
     errors: { ...READ_ERRORS, 404: ['no-such-record'] },
     handler: getRecord,
@@ -119,23 +121,23 @@ export const dhtRoutes: Routes = {
     access: { right: 'dht', anonymous: true },
     path: { target: key },
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
-    answers: { 200: json('The closest first', ClosestPeers) },
+    answers: { 200: json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
     handler: closestPeers,
   },
   'POST /v1/dht/providers': {
     ...WRITE,
-    summary: 'Announce that the peer provides one to a thousand keys',
+    summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
-    body: bytes('A signed announcement of the keys'),
+    body: bytes('A signed provider list'),
     handler: (c) => provide(c as EdgeContext, undefined),
   },
   'POST /v1/dht/providers/:key': {
     ...WRITE,
-    summary: 'Announce that the peer provides this key, and others',
+    summary: 'List the peer as a provider of this key and optionally others',
     path: { key },
     query: { network },
-    body: bytes('A signed announcement of the keys. This key must be one of them'),
+    body: bytes('A signed provider list that includes this key'),
     handler: provideKey,
   },
   'GET /v1/dht/providers/:key': {
@@ -145,9 +147,9 @@ export const dhtRoutes: Routes = {
     query: {
       network,
       limit: limit(DHT_PROVIDERS_ANSWERED_MAX),
-      near: described('Providers of this region first, in up to half of the places', oneOf(REGIONS)),
+      near: described('Region to prefer for up to half of the results', oneOf(REGIONS)),
     },
-    answers: { 200: json('With proofs', Providers) },
+    answers: { 200: json('Providers with their Merkle proofs', Providers) },
     errors: READ_ERRORS,
     handler: findProviders,
   },
@@ -156,20 +158,20 @@ export const dhtRoutes: Routes = {
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
 const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
-  malformed: [400, 'the body does not have the layout of a record'],
-  'too-large': [413, 'the body is longer than a record may be'],
+  malformed: [400, 'the body is not a well-formed record'],
+  'too-large': [413, 'the body exceeds the maximum size of a record'],
   'wrong-key': [403, 'the key does not match these bytes, their signer, or the pass'],
-  'wrong-signature': [403, 'the signature is wrong'],
+  'wrong-signature': [403, 'the signature is invalid'],
   expired: [410, 'the record has expired, begins in the future, or is valid for too long'],
   stale: [409, 'a newer record is stored'],
   'over-quota': [507, 'the quota of this peer or address is full'],
   'rate-limited': [429, 'too many requests; try again later'],
-  busy: [503, 'the shard has too much to do; try again later'],
-  quota: [429, 'a quota of the edge is used up'],
+  busy: [503, 'the shard is overloaded; try again later'],
+  quota: [429, 'a quota of the edge is exhausted'],
   internal: [500, 'the shard failed; try again'],
 }
 
-/** An answer that is no refusal has an unexpected kind here, and is reported as an internal error. */
+/** Turns a refusal into an error response. Any other kind of answer is unexpected here, and is reported as an internal error. */
 function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
   const { reason, retryAfterMs } =
     answer.kind === 'refused' ? answer : ({ reason: 'internal', retryAfterMs: 0 } as const)
@@ -229,12 +231,12 @@ function immutableUntil(expiresAtMs: number): string {
   return `public, max-age=${secondsLeft}, immutable`
 }
 
-/** The tag of a value is its key. That of a signed record is its digest. */
+/** Returns the ETag, which is the key for a value and the digest for a signed record. */
 async function tagOf(key: Uint8Array, signed: Uint8Array | undefined): Promise<string> {
   return `"${toBase64url(signed === undefined ? key : await sha256(signed))}"`
 }
 
-/** Proxies that compress an answer make its tag a weak one. The bytes within are the same. */
+/** Compares ETags weakly, because a proxy that compresses a response marks its ETag as weak. */
 function isOneOf(tag: string, asked: string | undefined): boolean {
   const tags = (asked ?? '').split(',').map((each) => each.trim().replace(/^W\//, ''))
   return tags.includes(tag) || tags.includes('*')
@@ -242,7 +244,7 @@ function isOneOf(tag: string, asked: string | undefined): boolean {
 
 const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
 
-/** A body is sent with its whole buffer, so a view must be copied. */
+/** Copies the bytes, because a response body would otherwise include the view's entire underlying buffer. */
 function ownBytes(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   return bytes.slice() as Uint8Array<ArrayBuffer>
 }
@@ -265,13 +267,13 @@ function provideKey(c: EdgeContext): Response | Promise<Response> {
   return key === undefined ? refuseBadKey(c) : provide(c, key)
 }
 
-/** `key`: one that must be among the announced keys. */
+/** Stores a provider list. If `key` is given, the list must contain it. */
 async function provide(c: EdgeContext, key: Uint8Array | undefined): Promise<Response> {
   const announcement = await readAtMost(c.req.raw, PROVIDED_LIST_BYTES_MAX)
   if (announcement === undefined) return refuse(c, 413, 'too-large', ERRORS['too-large'][1])
   const keys = readProvidedList(announcement)?.keys
   if (key !== undefined && keys?.some((one) => equalBytes(one, key)) === false)
-    return refuse(c, 403, 'wrong-key', 'the key in the path is not among the announced keys')
+    return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   return store(c, { kind: 'provide', announcement })
 }
 
@@ -295,10 +297,10 @@ async function findProviders(c: EdgeContext): Promise<Response> {
   return c.json(body, 200, NO_STORE)
 }
 
-async function store(c: EdgeContext, question: DhtQuestion): Promise<Response> {
+async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   const { subject } = c.get('pass')
-  const answer = await ask(c, question, subject)
-  // Reports forgeries only. Shards report all other offences.
+  const answer = await ask(c, query, subject)
+  // Only forgeries are reported here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-'))
     reportOffence(c, subject, answer.reason)
   if (answer.kind !== 'stored') return refuseAnswer(c, answer)

@@ -1,15 +1,14 @@
-// Sends requests to the shards of a network, first to those in the region nearest to the caller. The isolate
-// remembers the known shards. If a shard has split since then, its answer says so.
+// Sends requests to a network's shards, starting with the region nearest to the caller. Each isolate caches the shard tree,
+// and learns about new splits from redirects.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
-import { RegionQuery } from '../../protocol/dht/region-query.ts'
-import { shardObjectName } from '../../protocol/dht/shard-name.ts'
+import { RegionQuery, nearestFirst, type ShardSite, sitesOf } from '../../protocol/dht/region-query.ts'
+import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
-import { KnownTries, type ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
-import { nearestFirst, type ShardSite, sitesOf } from '../../protocol/dht/sites.ts'
+import { type ShardTreeCache, ShardTreeCaches } from '../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
@@ -27,11 +26,11 @@ interface Bindings extends Env {
   readonly DHT_REGIONS?: string
 }
 
-const tries = new KnownTries()
+const tries = new ShardTreeCaches()
 
 /**
- * Resolves with an answer to each request, in their order. A shard that cannot be reached is an answer too. Writes are paid for first.
- * Rejects if a quota is used up.
+ * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than an exception. Writes are
+ * charged to the edge's budget first, and the promise rejects if a quota is exhausted.
  */
 export function askShards(
   c: EdgeContext,
@@ -40,7 +39,8 @@ export function askShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const ask = () => askSites(c, sites, requests)
-  // A list of keys is never refunded, because it wakes many shards and some may store it. Other regions may have stored what the nearest one had.
+  // A provider list is never refunded, because it wakes many shards and some of them may store it. With several regions, the
+  // others may lack a record that the nearest one already had.
   const wrote = (answer: ShardAnswer, index: number) =>
     sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
   return cost.rows === 0 ? ask() : paidWrite(c, cost, ask, (answers) => answers.some(wrote))
@@ -65,7 +65,10 @@ async function askSites(
   }
 }
 
-/** Writes to another region in the background. If a write is lost, the next refresh of its owner repeats it. */
+/**
+ * Replicates writes to another region in the background. A lost write is repaired the next time its owner refreshes the
+ * record.
+ */
 async function finish(c: EdgeContext, site: ShardSite, query: ShardQuery): Promise<void> {
   while (query.answers() === undefined) await round(c, site, query)
 }

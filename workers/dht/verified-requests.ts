@@ -1,40 +1,105 @@
-// Answers the DHT requests of all routes. Writes are verified first. Reads are answered from memory, from the cache
-// of the data centre, or by the shards. Each of these is about a hundred times as slow as the one before.
+// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards. Reads try the isolate's
+// memory, then the data centre's cache, then the shards, each of which is about a hundred times slower than the one before.
 
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeSource } from '../../protocol/dht/client-source.ts'
-import { readingOf, verifyQuestion } from '../../protocol/dht/crypto/request-verification.ts'
-import { DHT_FRESH_MS, DHT_HOT_BYTES_MAX } from '../../protocol/dht/limits.ts'
-import { nameOfGet, RecordCache } from '../../protocol/dht/record-cache.ts'
-import type { DhtAnswer, DhtQuestion, ShardRequest } from '../../protocol/dht/types.ts'
+import { asRead, verifyRequest } from '../../protocol/dht/crypto/request-verification.ts'
+import { type CacheableRecord, cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
+import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
+import type { DhtAnswer, DhtRequest, Key, ShardRequest } from '../../protocol/dht/types.ts'
+import { refusal } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
 import { askShards } from './shard-client.ts'
-import { cachedValue, keepValue } from './value-cache.ts'
+
+/** Size of each isolate's cache of recently read records, which is a sixteenth of its memory. */
+const DHT_HOT_BYTES_MAX = 8 * MIB
+/** How long names and announcements stay in the isolate's cache. */
+const DHT_FRESH_MS = 5_000
+/**
+ * After an error, the data centre's cache is bypassed for this long. Some deployments have no cache, and trying it on every
+ * request would waste time.
+ */
+const DHT_CACHE_ABSENT_MS = 60_000
+
+// ---- the data centre's cache
+//
+// Values are immutable, so they can be kept in Cloudflare's Cache API, which is closer than any shard. Signed records are
+// never put there, because they can be replaced.
+
+const EXPIRES_AT = 'X-Expires-At'
+/** A self-hosted workerd may have no cache and throw instead. After such an error, the cache is bypassed until this time. */
+let absentUntilMs = 0
+
+/** Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses. */
+export function cacheUrlOf(network: string, key: Key): string {
+  return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
+}
+
+async function cachedValue(network: string, key: Key, nowMs: number): Promise<CacheableRecord | undefined> {
+  if (nowMs < absentUntilMs) return undefined
+  try {
+    const response = await caches.default.match(cacheUrlOf(network, key))
+    if (response === undefined) return undefined
+    const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
+    const bytes = new Uint8Array(await response.arrayBuffer())
+    const isGood = expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+    return isGood ? { kind: 'record', expiresAtMs, bytes } : undefined
+  } catch {
+    absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+    return undefined
+  }
+}
+
+/**
+ * Stores a value in the cache. Returns undefined without doing anything for signed records and for values that are about to
+ * expire.
+ */
+export function cacheValue(
+  network: string,
+  key: Key,
+  record: CacheableRecord,
+  nowMs: number,
+): Promise<void> | undefined {
+  const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
+  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < absentUntilMs) return undefined
+  const headers = {
+    'Cache-Control': `public, max-age=${secondsLeft}`,
+    [EXPIRES_AT]: `${record.expiresAtMs}`,
+  }
+  const response = new Response(record.bytes.slice(), { headers })
+  return caches.default.put(cacheUrlOf(network, key), response).catch(() => {
+    absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
+  })
+}
 
 /** Shared by all requests of this isolate. */
 const hot = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
 
-const NO_PEER = new Uint8Array()
-const FAILED: DhtAnswer = { kind: 'refused', reason: 'internal', retryAfterMs: 1_000 }
+const FAILED: DhtAnswer = refusal('internal', 1_000)
 
-/** `asker`: the peer whose pass was shown. Reads need none. */
+/** Answers one request. `asker` is the authenticated peer, which only writes need. */
 export async function ask(
   c: EdgeContext,
-  question: DhtQuestion,
-  asker: Uint8Array = NO_PEER,
+  query: DhtRequest,
+  asker: Uint8Array = NO_BYTES,
 ): Promise<DhtAnswer> {
-  if (question.kind === 'get') return get(c, question)
+  if (query.kind === 'get') return get(c, query)
   const request =
-    readingOf(question) ?? (await verifyQuestion(await admissionContext(c.env), question, asker, Date.now()))
-  if (typeof request === 'string') return { kind: 'refused', reason: request, retryAfterMs: 0 }
+    asRead(query) ?? (await verifyRequest(await admissionContext(c.env), query, asker, Date.now()))
+  if (typeof request === 'string') return refusal(request)
   const answer = await askShard(c, await withSource(c, request))
-  if (question.kind === 'put') hot.forget(c.get('network'), question.key)
+  if (query.kind === 'put') hot.forget(c.get('network'), query.key)
   return answer
 }
 
-/** Adds what the edge sees of a writer: its address for the quota, and its region instead of the claimed one. */
+/**
+ * Attaches what the edge observes about the writer: its hashed address, for the quota, and its actual region, which overrides
+ * the claimed one.
+ */
 export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
   const region = regionOf(c.req.raw)
   if (request.kind === 'provide' && region !== '') return { ...request, head: { ...request.head, region } }
@@ -45,17 +110,18 @@ export async function withSource(c: EdgeContext, request: ShardRequest): Promise
   return { ...request, source: hash && encodeSource(hash, region) }
 }
 
-async function get(c: EdgeContext, question: DhtQuestion & { readonly kind: 'get' }): Promise<DhtAnswer> {
+async function get(c: EdgeContext, query: DhtRequest & { readonly kind: 'get' }): Promise<DhtAnswer> {
   const network = c.get('network')
-  const [name, nowMs] = [nameOfGet(network, question), Date.now()]
+  const [name, nowMs] = [cacheKeyOf(network, query), Date.now()]
   const known = hot.get(name, nowMs)
   if (known !== undefined) return known
-  // Unless the caller asks for a value, signed records come first, and these are never in the cache.
-  const cached = question.of === 'value' ? await cachedValue(network, question.key, nowMs) : undefined
-  const answer = cached ?? (await askShard(c, question))
+  // Only an explicit request for a value can use this cache. Otherwise a signed record takes precedence, and those are never
+  // cached.
+  const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
+  const answer = cached ?? (await askShard(c, query))
   if (answer.kind !== 'record') return answer
   hot.keep(name, answer, Date.now())
-  const kept = cached === undefined ? keepValue(network, question.key, answer, Date.now()) : undefined
+  const kept = cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
   if (kept !== undefined) c.executionCtx.waitUntil(kept)
   return answer
 }

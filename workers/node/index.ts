@@ -1,15 +1,18 @@
-// Tells a Node peer its public address, for TCP through NATs. A Worker does not see the port.
+// Tells a Node peer its public IP address, which it needs for TCP hole punching. A Worker cannot see the client's port.
 
 import type { EdgeFeature } from '../core/feature.ts'
 import { described, json, object, optional, text } from '../core/schema.ts'
 
-const ADDRESS = object({ address: optional(described('IPv4 or IPv6. Absent if unknown', text())) }, 'Address')
+const ADDRESS = object(
+  { address: optional(described('An IPv4 or IPv6 address. Absent if the edge does not know it', text())) },
+  'Address',
+)
 
 export const node: EdgeFeature = {
   name: 'node',
   routes: {
     'GET /v1/address': {
-      summary: 'From which address does this request come?',
+      summary: 'Get the public IP address of the caller',
       access: 'public',
       answers: { 200: json("The caller's public address", ADDRESS) },
       handler: (c) =>

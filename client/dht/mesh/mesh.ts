@@ -1,41 +1,106 @@
-// Makes this client a node of the mesh, which exchanges DHT records with connected peers. The DHT uses the mesh in addition to the edge.
-// While no edge is available, it uses only the mesh.
+// Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh machine, exchanges hellos with
+// connected peers, and verifies records. The DHT queries the mesh alongside the edge, and relies on it alone while no edge is
+// reachable.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import * as t from '../../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type PeerId, parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
-import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
+import { verifyProvided, verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
+import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import { MESH_HELLO } from '../../../protocol/dht/mesh/frame-types.ts'
-import {
-  MESH_LOOKUPS_MAX,
-  MESH_PLACE_WAITS_MS,
-  MESH_PROVIDED_MAX,
-} from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_LOOKUPS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
+import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
 import type {
-  Checked,
   LookupResult,
   MeshEffect,
   MeshInput,
+  PublicationKind,
+  VerifiedItem,
   Wanted,
 } from '../../../protocol/dht/mesh/types.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import { readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
-import type { DhtAnswer, DhtQuestion } from '../../../protocol/dht/types.ts'
-import type { Holder, HolderListener } from '../../connections/index.ts'
+import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
+import {
+  type DhtAnswer,
+  type DhtRequest,
+  expiryOf,
+  type Key,
+  type ProvidedHead,
+  type ProvidedKey,
+  refusal,
+  type StoredRecord,
+  type Verified,
+} from '../../../protocol/dht/types.ts'
+import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
+import type { Waypost } from '../../core/api.ts'
+import { hostOf } from '../../core/host/feature-registry.ts'
 import { type FeatureHost, MachineRunner, perPeer } from '../../core/index.ts'
-import type { DhtSource } from '../index.ts'
-import { encodeHello, ownNode, type PlacedNode, tryDecodeHello } from './node-id.ts'
+import { orAborted } from '../abort-signals.ts'
+import type { DhtSource } from '../queries.ts'
+import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
-import { checked, ofProvided, ofRecord } from './verification.ts'
+
+/** The longest provider list that is published in the mesh. Each key sends the 5 KB signed head to twenty nodes. */
+const MESH_PROVIDED_MAX = 16
+/**
+ * How long an announcement waits for our node id before going out without one. The weekly proof of work takes about a second,
+ * or ten on a slow device.
+ */
+const MESH_NODE_ID_WAIT_MS = 10_000
+
+// ---- verifying records and providers, and converting them to the machine's items
+
+/** Returns undefined if the bytes are invalid, or belong to another key. */
+async function checked(
+  suite: VerifyingSuite,
+  itemKind: PublicationKind,
+  key: Key,
+  bytes: Uint8Array,
+  nowMs: number,
+): Promise<VerifiedItem | undefined> {
+  if (itemKind === 'record') {
+    const record = await verifyRecord(suite, bytes, key, nowMs)
+    return typeof record === 'string' ? undefined : ofRecord(record, nowMs)
+  }
+  const read = readProvidedKey(bytes)
+  if (read === undefined || !equalBytes(read.provided.key, key)) return undefined
+  const head = await verifyProvidedKey(suite, read.head.bytes, read.provided, nowMs)
+  return typeof head === 'string' ? undefined : ofProvided(head, read.provided)
+}
+
+function ofRecord(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
+  const { bytes } = record
+  if (record.kind === 'value') {
+    const expiresAtMs = nowMs + record.ttlSeconds * 1_000
+    return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
+  }
+  const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : expiryOf(record)
+  const { sequence, digest } = record
+  return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
+}
+
+function ofProvided(head: Verified<ProvidedHead>, provided: ProvidedKey): VerifiedItem {
+  return {
+    bytes: encodeProvidedKey(head.bytes, provided),
+    expiresAtMs: expiryOf(head),
+    final: false,
+    // The newest announcement of a peer for a key wins.
+    sequence: BigInt(head.createdMs),
+    digest: head.id,
+    peer: head.peer,
+  }
+}
 
 export interface MeshStatus {
   /** Number of peers that exchange records with this client. */
   readonly neighbours: number
   /** Records and providers that this client stores for others. */
   readonly held: number
-  /** The first bits of the node ids in this client's neighbourhood. Undefined while it is in none. */
+  /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
   readonly neighbourhood: string | undefined
 }
 
@@ -74,6 +139,15 @@ class Neighbours {
   }
 }
 
+/** Joins the mesh. It has its own feature host, so that its messages and status are separate from those of block exchange. */
+export function openMesh(waypost: Waypost): Mesh {
+  const host = hostOf(waypost, 'mesh')
+  host.requireRight('dht')
+  const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
+  mesh.begin().catch(host.reportFailure('joining the mesh'))
+  return mesh
+}
+
 export class Mesh implements DhtSource {
   readonly #host: FeatureHost
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
@@ -81,8 +155,8 @@ export class Mesh implements DhtSource {
   readonly #neighbours = new Neighbours()
   readonly #lookups = new Map<number, (result: LookupResult) => void>()
   #lastLookup = 0
-  #node: PlacedNode | undefined
-  #beginning: Promise<void> | undefined
+  #node: LocalNode | undefined
+  #beginning = Promise.resolve()
   #machine: MeshNode | undefined
   #runner: MachineRunner<MeshInput, MeshEffect> | undefined
   #discovery: PeerDiscovery | undefined
@@ -91,12 +165,12 @@ export class Mesh implements DhtSource {
     this.#host = host
     this.#openHolder = openHolder
     host.onPeer(perPeer((peer, isConnected) => this.peerChanged(peer, isConnected)))
-    host.onMessage((from, bytes) => this.hear(from.id, bytes))
+    host.onMessage((from, bytes) => this.onMessage(from.id, bytes))
     host.showStatus(() => this.status)
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
   }
 
-  /** Creates a node id with a proof of work, unless one is stored. Then greets the connected peers. */
+  /** Loads or generates this client's node id, and then sends a hello to every connected peer. */
   begin(): Promise<void> {
     this.#beginning = this.#begin()
     return this.#beginning
@@ -104,7 +178,7 @@ export class Mesh implements DhtSource {
 
   async #begin(): Promise<void> {
     const { suite, clock, self, storage, links, signal } = this.#host
-    const node = await ownNode({ hash: suite.hash, peer: self.bytes, storage }, clock.dateMs(), signal)
+    const node = await localNode({ hash: suite.hash, peer: self.bytes, storage }, clock.dateMs(), signal)
     const discovery = links.canConnect ? new PeerDiscovery(this.#host, node) : undefined
     const holder = discovery && (await this.#openHolder(discovery))
     if (signal.aborted) return
@@ -116,14 +190,10 @@ export class Mesh implements DhtSource {
     for (const peer of this.#connected) this.#greet(peer, true)
   }
 
-  /** Resolves to undefined if the node id takes too long. */
+  /** Resolves to the proof of this client's node id, or to undefined if generating it takes too long. */
   async nodeClaim(): Promise<NodeClaim | undefined> {
-    let timer: ReturnType<typeof setTimeout> | undefined
-    const timeout = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, MESH_PLACE_WAITS_MS)
-    })
-    await Promise.race([this.#beginning?.catch(() => {}), timeout]) // The caller of `begin` reports the error.
-    clearTimeout(timer)
+    // A failure is reported by the caller of `begin`.
+    await withDeadline(this.#beginning, MESH_NODE_ID_WAIT_MS).catch(() => {})
     return this.#node?.claim
   }
 
@@ -151,7 +221,7 @@ export class Mesh implements DhtSource {
     }
   }
 
-  hear(peer: PeerId, bytes: Uint8Array): void {
+  onMessage(peer: PeerId, bytes: Uint8Array): void {
     if (bytes[0] === MESH_HELLO) return void this.#greeted(peer, bytes)
     const neighbour = this.#neighbours.numberOf(peer)
     if (neighbour === undefined) return this.#host.dropped('unknown-peer')
@@ -166,23 +236,23 @@ export class Mesh implements DhtSource {
   }
 
   #greet(peer: PeerId, wantsAnswer: boolean): void {
-    if (this.#node !== undefined) this.#send(peer, encodeHello({ wantsAnswer, claim: this.#node.claim }))
+    if (this.#node !== undefined) this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
   }
 
-  /** Messages that cannot be sent are lost. The machine then asks another neighbour. */
+  /** Sends a message without retrying. If it is lost, the machine tries another neighbour. */
   #send(peer: PeerId, bytes: Uint8Array): void {
     this.#host.send(peer, bytes).catch(() => {}) // The machine times out a request that gets no answer.
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
   async #greeted(peer: PeerId, bytes: Uint8Array): Promise<void> {
-    const hello = tryDecodeHello(bytes)
+    const hello = t.tryDecode(HELLO, bytes)
     if (hello === undefined) return this.#host.dropped('malformed')
     const { suite, signal } = this.#host
     const node = await checkNode(suite.hash, parsePeerId(peer), hello.claim, this.#host.clock.dateMs())
     if (node === undefined) return this.#host.dropped('unverified')
     if (this.#runner === undefined || signal.aborted) return
-    // The peer may have left while its node id was checked. It greets again when it comes back.
+    // The peer may have disconnected while its node id was being checked. It will send a new hello when it returns.
     if (!this.#connected.has(peer)) return this.#host.dropped('unknown-peer')
     if (hello.wantsAnswer) this.#greet(peer, false)
     this.#removeNeighbour(peer) // A second greeting means that the peer restarted, or has a new node id.
@@ -193,17 +263,17 @@ export class Mesh implements DhtSource {
 
   // ---- questions -----------------------------------------------------------------------------------------------
 
-  async ask(question: DhtQuestion, signal: AbortSignal, isThorough = false): Promise<DhtAnswer | undefined> {
+  async ask(query: DhtRequest, signal: AbortSignal, isThorough = false): Promise<DhtAnswer | undefined> {
     if (this.status.neighbours === 0 || this.#lookups.size >= MESH_LOOKUPS_MAX) return undefined
-    switch (question.kind) {
+    switch (query.kind) {
       case 'get':
-        return recordOf(await this.#find('value', question.key, signal, isThorough))
+        return recordOf(await this.#find('value', query.key, signal, isThorough))
       case 'providers':
-        return providersOf(await this.#find('providers', question.key, signal, isThorough), question.limit)
+        return providersOf(await this.#find('providers', query.key, signal, isThorough), query.limit)
       case 'put':
-        return this.#put(question.key, question.record, signal)
+        return this.#put(query.key, query.record, signal)
       case 'provide':
-        return this.#provide(question.announcement)
+        return this.#provide(query.announcement)
       case 'closest':
         return undefined // Node ids are not PeerIds, so the mesh knows no peers close to one.
     }
@@ -216,15 +286,12 @@ export class Mesh implements DhtSource {
   async #lookUp(inputOf: (lookup: number) => MeshInput, signal: AbortSignal): Promise<LookupResult> {
     signal.throwIfAborted()
     const lookup = ++this.#lastLookup
-    const { promise, resolve, reject } = Promise.withResolvers<LookupResult>()
+    const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
     this.#runner?.dispatch(inputOf(lookup))
-    const abort = () => reject(signal.reason)
-    signal.addEventListener('abort', abort, { once: true })
     try {
-      return await promise
+      return await orAborted(promise, signal)
     } finally {
-      signal.removeEventListener('abort', abort)
       if (this.#lookups.delete(lookup)) this.#runner?.dispatch({ kind: 'cancel', lookup })
     }
   }
@@ -233,31 +300,37 @@ export class Mesh implements DhtSource {
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
-    if (typeof record === 'string') return { kind: 'refused', reason: record, retryAfterMs: 0 }
+    if (typeof record === 'string') return refusal(record)
     const item = ofRecord(record, dateMs)
     const { copies } = await this.#lookUp(
-      (lookup) => ({ kind: 'put', lookup, given: 'record', key, item }),
+      (lookup) => ({ kind: 'put', lookup, itemKind: 'record', key, item }),
       signal,
     )
-    if (copies === 0) return { kind: 'refused', reason: 'busy', retryAfterMs: 0 }
+    if (copies === 0) return refusal('busy')
     this.#publish('record', key, item)
     return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
   }
 
-  /** Each key is sent with the whole signature. So the mesh refuses long lists, and only the edge stores them. */
+  /**
+   * Publishes a provider list. Each key travels with the whole signed head, so long lists are refused here and stored only at
+   * the edge.
+   */
   async #provide(announcement: Uint8Array): Promise<DhtAnswer> {
     const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
-    if (typeof list === 'string') return { kind: 'refused', reason: list, retryAfterMs: 0 }
-    if (list.keys.length > MESH_PROVIDED_MAX) return { kind: 'refused', reason: 'too-large', retryAfterMs: 0 }
+    if (typeof list === 'string') return refusal(list)
+    if (list.keys.length > MESH_PROVIDED_MAX) return refusal('too-large')
     for (const provided of list.keys) this.#publish('provided', provided.key, ofProvided(list.head, provided))
-    const { createdMs, ttlSeconds } = list.head
-    return { kind: 'stored', expiresAtMs: createdMs + ttlSeconds * 1_000, isNew: true }
+
+    return { kind: 'stored', expiresAtMs: expiryOf(list.head), isNew: true }
   }
 
-  /** Ignores the RangeError that the machine throws above its limit. The record then has only the copies that were stored before. */
-  #publish(given: 'record' | 'provided', key: Uint8Array, item: Checked): void {
+  /**
+   * Schedules an item for republishing. If the machine's limit is reached, the item keeps only the copies that were already
+   * stored.
+   */
+  #publish(itemKind: 'record' | 'provided', key: Uint8Array, item: VerifiedItem): void {
     try {
-      this.#runner?.dispatch({ kind: 'publish', given, key, item })
+      this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
     } catch (error) {
       if (!(error instanceof RangeError)) throw error
     }
@@ -291,8 +364,8 @@ export class Mesh implements DhtSource {
     }
   }
 
-  async #verify({ task, given, key, bytes }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
-    const item = await checked(this.#host.suite, given, key, bytes, this.#host.clock.dateMs())
+  async #verify({ task, itemKind, key, bytes }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
+    const item = await checked(this.#host.suite, itemKind, key, bytes, this.#host.clock.dateMs())
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }

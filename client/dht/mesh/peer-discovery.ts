@@ -1,12 +1,17 @@
-// Finds other nodes of the mesh in hidden rooms, and holds links to some of them. `protocol/dht/mesh/discovery` decides which.
+// Hosts the discovery machine (protocol/dht/mesh/discovery), which finds other mesh nodes in hidden rooms and decides which of
+// them to stay connected to.
 
+import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { checkNode } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import { DISCOVERY_ENTER_MS, DISCOVERY_GREETING_MS } from '../../../protocol/dht/mesh/discovery/limits.ts'
-import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { neighbourhoodRoom } from '../../../protocol/dht/mesh/discovery/room-names.ts'
-import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type Bits,
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+  neighbourhoodRoom,
+} from '../../../protocol/dht/mesh/discovery/machine.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
   type Endpoint,
@@ -16,26 +21,32 @@ import {
   type SelectiveRoom,
   setAlarm,
 } from '../../core/index.ts'
-import { decodePresence, encodePresence, type PlacedNode } from './node-id.ts'
+import { type LocalNode, PRESENCE } from './node-id.ts'
+
+/** A new link is released if the peer has not sent its mesh hello within this time. */
+const DISCOVERY_GREETING_MS = 5_000
+/** Timeout for joining a room, after which the join is treated as if the edge were unreachable. */
+const DISCOVERY_ENTER_MS = 15_000
 
 export class PeerDiscovery implements HolderListener {
   readonly #host: FeatureHost
-  readonly #node: PlacedNode
+  readonly #node: LocalNode
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, SelectiveRoom>()
-  /** The tabs whose links the mesh holds. */
+  /** The connections whose links the mesh is keeping open. */
   readonly #held = new Map<PeerId, { readonly tab: Endpoint; isGreeted: boolean }>()
   #holder: Holder | undefined
 
-  constructor(host: FeatureHost, node: PlacedNode) {
+  constructor(host: FeatureHost, node: LocalNode) {
     this.#host = host
     this.#node = node
     this.#machine = new DiscoveryMachine({
       self: node.id,
       random: Math.random,
       hasPlace: () => this.#holder?.hasPlace === true,
-      isBackingOff: (peer) => this.#tabsOf(peer as PeerId).some((tab) => this.#holder?.isBackingOff(tab)),
+      isBackingOff: (peer) =>
+        this.#endpointsOf(peer as PeerId).some((tab) => this.#holder?.isBackingOff(tab)),
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
@@ -45,7 +56,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'begin' })
   }
 
-  /** The first bits of the node ids in this client's neighbourhood. Undefined while it is in none. */
+  /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
   get neighbourhood(): Bits | undefined {
     return this.#machine.neighbourhood
   }
@@ -54,7 +65,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'wanted', buckets })
   }
 
-  /** The peer is a neighbour now. The mesh holds its link, unless it only goes through a room. */
+  /** Called when a peer becomes a neighbour. The mesh keeps the link open, unless the link is only relayed through a room. */
   linked(peer: PeerId, node: Uint8Array): void {
     const link = this.#host.links.of(this.#held.get(peer)?.tab ?? peer)
     if (link?.isConnecting === true) {
@@ -68,7 +79,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'unlinked', peer })
   }
 
-  /** The mesh does not need the link to this peer. */
+  /** Releases the link to a peer that the mesh does not need. */
   release(peer: PeerId): void {
     const held = this.#held.get(peer)
     this.#held.delete(peer)
@@ -116,12 +127,12 @@ export class PeerDiscovery implements HolderListener {
     this.#holder?.hold(tab, () => this.#rooms.get(bits)?.connect(tab))
   }
 
-  #tabsOf(peer: PeerId): readonly Endpoint[] {
+  #endpointsOf(peer: PeerId): readonly Endpoint[] {
     return [...this.#rooms.values()].flatMap((room) => room.tabOf(peer) ?? [])
   }
 
   #presence(isKeeper: boolean): Uint8Array {
-    return encodePresence({ isKeeper, claim: this.#node.claim })
+    return t.encode(PRESENCE, { isKeeper, claim: this.#node.claim })
   }
 
   #join(bits: Bits, isKeeper: boolean): void {
@@ -147,10 +158,10 @@ export class PeerDiscovery implements HolderListener {
     this.#rooms.delete(bits)
   }
 
-  /** Accepts members with a valid proof of work for their node id. Any client can join the room. */
+  /** Accepts a member only if its node id has a valid proof of work, since any client can join the room. */
   async #accept(bits: Bits, room: SelectiveRoom, member: KnownMember): Promise<boolean> {
     const { suite, clock, dropped } = this.#host
-    const presence = decodePresence(member.metadata)
+    const presence = t.tryDecode(PRESENCE, member.metadata)
     const node =
       presence &&
       (await checkNode(suite.hash, member.peer, presence.claim, clock.dateMs()).catch(() => undefined))

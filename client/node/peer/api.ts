@@ -4,48 +4,51 @@ import type { Closable, PeerId, Waypost } from '../../core/index.ts'
 import type { PrivateRoutesOptions } from '../../private/index.ts'
 import type { NodeOptions } from '../index.ts'
 
-/** `identity` is 'peer' by default, so the id stays the same. */
+/** Options of an always-on peer. `identity` defaults to 'peer', so the peer keeps its id across restarts. */
 export interface PeerOptions extends NodeOptions {
-  /** Rooms in which the peer is a member. */
+  /** Rooms that the peer stays in. */
   readonly rooms?: readonly string[]
-  /** Topics whose messages it passes on. */
+  /** Topics whose messages the peer forwards. */
   readonly topics?: readonly string[]
   /** The password of all listed rooms and topics. */
   readonly password?: string
-  /** Links from `members.invite('read')`. The peer can read these documents. */
+  /** Documents to keep, as invite URLs from `members.invite('read')`. The peer can read these documents. */
   readonly documents?: readonly string[]
-  /** CIDs that it stores and provides. */
+  /** CIDs of the content that the peer stores and provides. */
   readonly content?: readonly string[]
-  /** Peers that may send it a `KeepRequest`. */
+  /** Peers that are allowed to send a `KeepRequest`. */
   readonly admins?: readonly PeerId[]
-  /** Passes on the encrypted traffic of two neighbours that have no other path. Default: false. */
+  /** Relays encrypted traffic between neighbours that cannot reach each other otherwise. Default: false. */
   readonly relay?: boolean
-  /** Forwards the cells of private routes: in this layer, or with `true` in one that the edge chooses. Default: false. */
+  /** Acts as a hop for private routes, in the given layer, or in a layer that the edge chooses if `true`. Default: false. */
   readonly hop?: PrivateRoutesOptions['hop']
-  /** Limits for topics, content and relayed traffic. Default: 10,000 up, no limit down. */
+  /** Bandwidth limits for topics, content and relayed traffic. Default: 10,000 for uploads, and unlimited for downloads. */
   readonly uploadKbps?: number
   readonly downloadKbps?: number
-  /** The peer accepts no document or content above this many megabytes in all. Default: 1,000. */
+  /** Total megabytes of documents and content that the peer will store. Default: 1,000. */
   readonly diskMb?: number
-  /** Gets a line for each event. */
+  /** Receives a line of text for each event. */
   log?(line: string): void
 }
 
-/** A message on the channel 'keep'. The peer remembers it across restarts. `keep: false` takes it back. */
+/**
+ * A message on the 'keep' channel that asks the peer to store a document or content, even across restarts. `keep: false`
+ * cancels an earlier request.
+ */
 export type KeepRequest = ({ readonly document: string } | { readonly content: string }) & {
   readonly keep?: boolean
 }
 
 export interface AlwaysOnPeer extends Closable {
   readonly waypost: Waypost
-  readonly duties: readonly DutyStatus[]
+  readonly tasks: readonly TaskStatus[]
 }
 
-export interface DutyStatus {
+export interface TaskStatus {
   readonly kind: 'room' | 'topic' | 'document' | 'content' | 'hop'
-  /** Of a document: its link without the secret. */
+  /** The task's name. For a document, this is its invite URL without the secret. */
   readonly name: string
-  /** A duty that failed is tried again. */
+  /** A failed task is retried automatically. */
   readonly state: 'starting' | 'active' | 'failed'
   readonly problem: string | undefined
   readonly bytes: number

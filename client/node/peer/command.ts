@@ -1,4 +1,4 @@
-// `npx waypost peer`: reads the options, runs a peer until SIGINT or SIGTERM, and prints what it does.
+// Implements `npx waypost peer`, which runs an always-on peer until SIGINT or SIGTERM and logs what it does.
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
@@ -10,28 +10,28 @@ import { openPeer } from './peer.ts'
 
 const USAGE = `Usage: npx waypost peer <url of the edge> [options]
 
-Runs a peer that stays online for others. You can repeat the first five options.
+Runs a peer that stays online on behalf of others. You can repeat the first five options.
 
-  --topic <name>          Pass on the messages of a topic
-  --document <link>       Keep a document. The link comes from members.invite('read')
-  --content <cid>         Store and provide content of the DHT
-  --room <name>           Be a member of a room
+  --topic <name>          Forward the messages of a topic
+  --document <url>        Keep a document. The invite URL comes from members.invite('read')
+  --content <cid>         Store and provide content in the DHT
+  --room <name>           Stay in a room
   --admin <id>            Let the client with this id send documents and content to keep
-  --relay                 Carry the encrypted traffic of neighbours that have no other path
-  --hop                   Forward the cells of private routes
-  --hop-layer <layer>     The same, in this layer: entry, middle or delivery
+  --relay                 Relay encrypted traffic between neighbours that cannot reach each other
+  --hop                   Act as a hop for private routes
+  --hop-layer <layer>     Act as a hop in this layer: entry, middle or delivery
 
   --upload-kbps <n>       Default: ${UPLOAD_KBPS}
   --download-kbps <n>     Default: no limit
-  --disk-mb <n>           For documents and content. Default: ${DISK_MB}
+  --disk-mb <n>           Disk space for documents and content. Default: ${DISK_MB}
   --port <n>              The TCP port for other Node peers. Default: any free port
   --port-mapping          Ask the router to forward that port
-  --gateway <address>     The same, with the IPv4 address of the router
+  --gateway <address>     Ask the router at this IPv4 address to forward that port
 
-  --network <name>        As in connect(). Default: default
-  --identity <name>       Default: peer
-  --directory <folder>    For the identity and its data. Default: .waypost/identities in your home
-  --token-file <file>     Holds the token for a closed edge. It is read again when the token has expired
+  --network <name>        The network to join. Default: default
+  --identity <name>       The name of the stored identity. Default: peer
+  --directory <folder>    Where the identity and its data are stored. Default: ~/.waypost/identities
+  --token-file <file>     File with the token for a closed edge. It is read again when the token expires
 
 WAYPOST_PASSWORD in the environment is the password of the rooms and topics.
 `
@@ -64,7 +64,7 @@ const OPTIONS = {
 const WATCH_MS = 1_000
 const SUMMARY_MS = 600_000
 
-/** Resolves to the exit code. */
+/** Runs the `waypost peer` command with the given arguments, and resolves to its exit code. */
 export async function runPeerCommand(args: readonly string[]): Promise<number> {
   const stopped = Promise.withResolvers<void>()
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => stopped.resolve())
@@ -126,16 +126,16 @@ async function optionsOf(values: Values): Promise<PeerOptions> {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
 
-/** Prints changes, and a summary from time to time. Returns a function that ends this. */
+/** Logs state changes and a periodic summary. Returns a function that stops the logging. */
 function report(peer: AlwaysOnPeer): () => void {
   const { waypost } = peer
   const { port, webrtc } = nodeStatus(waypost)
   log(`id ${waypost.id}`)
-  log(`listens on TCP port ${port}`)
+  log(`listening on TCP port ${port}`)
   if (webrtc === 'missing')
-    log('browsers reach this peer only by the relay: run `npm install node-datachannel`')
-  if (peer.duties.length === 0)
-    log('has no duty yet: name a --topic, --document, --content or --admin, or add --hop')
+    log('browsers can reach this peer only through the relay: run `npm install node-datachannel`')
+  if (peer.tasks.length === 0)
+    log('nothing to do yet: add a --topic, --document, --content or --admin, or add --hop')
   const last = new Map<string, string>()
   const changed = (subject: string, text: string) => {
     if (text !== last.get(subject)) log(`${subject}: ${text}`)
@@ -149,10 +149,10 @@ function report(peer: AlwaysOnPeer): () => void {
   const summarize = () => {
     const { links } = waypost.status()
     const direct = links.filter(({ via }) => via === 'direct').length
-    const keptMb = peer.duties.reduce((sum, { bytes }) => sum + bytes, 0) / MB
+    const storedMb = peer.tasks.reduce((sum, { bytes }) => sum + bytes, 0) / MB
     const memoryMb = process.memoryUsage.rss() / MB
     log(
-      `${links.length} links, ${direct} direct; keeps ${keptMb.toFixed(1)} MB; memory ${memoryMb.toFixed()} MB`,
+      `${links.length} links, ${direct} direct; storing ${storedMb.toFixed(1)} MB; memory ${memoryMb.toFixed()} MB`,
     )
   }
   const timers = [setInterval(watch, WATCH_MS), setInterval(summarize, SUMMARY_MS)]
@@ -166,7 +166,7 @@ function mappingText(mapping: MappingStatus): string {
   return `public port ${publicPort} by ${protocol}, until ${new Date(expiresAt).toISOString()}`
 }
 
-/** Some text comes from others, so it must not control the terminal. */
+/** Strips control characters, because some of the text comes from other peers. */
 function log(line: string): void {
   process.stdout.write(`${new Date().toISOString()} ${line.replace(/\p{Cc}/gu, ' ')}\n`)
 }

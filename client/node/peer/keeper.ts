@@ -1,4 +1,4 @@
-// The duties that need the disk: documents and content, and the requests of admins to keep them.
+// The tasks that need disk space, namely keeping documents and content, and the stored requests from admins that create them.
 
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
@@ -7,53 +7,62 @@ import { type FeatureHost, leaseClockMs, type Waypost } from '../../core/index.t
 import { extendDht, openDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
-import { type Duties, type Duty, type RunningDuty, titleOf } from './duties.ts'
-import { CONTENT_MB_MAX, CONTENT_RENEW_MS, CONTENT_TIMEOUT_MS, DUTIES_MAX, MB } from './limits.ts'
+import { MB } from './limits.ts'
+import { type RunningTask, type Task, type Tasks, titleOf } from './tasks.ts'
+
+/** The DHT keeps content for seven days, so the peer stores it again well before then. */
+const CONTENT_RENEW_MS = 24 * 3_600_000
+/** The largest content item that is accepted, because a download is held in memory. */
+const CONTENT_MB_MAX = 128
+const CONTENT_TIMEOUT_MS = 3_600_000
+/** Most tasks that a peer accepts. Each open document needs its own socket to the edge. */
+const TASKS_MAX = 500
 
 const FOLDER = 'requests/'
-/** The id of a document, and the secret of an invitation. */
+/** Matches the end of an invite URL, which holds the document's id and the invite's secret. */
 const LINK = /#waypost=([\w-]{86}|[\w-]{43})$/
 
 export class Keeper {
   readonly #waypost: Waypost
   readonly #host: FeatureHost
-  readonly #duties: Duties
+  readonly #tasks: Tasks
   readonly #bytesMax: number
-  /** The last known sizes of documents. One that outgrew the limit is opened again only when it fits. */
+  /** The last known size of each document. A document that has outgrown the limit is reopened only when it fits again. */
   readonly #documentBytes = new Map<string, number>()
-  /** Content is fetched one after the other, so that each sees the space that is left. */
+  /** Content is downloaded one item at a time, so that each download sees how much space is really left. */
   #fetching: Promise<unknown> = Promise.resolve()
 
-  constructor(waypost: Waypost, host: FeatureHost, duties: Duties, bytesMax: number) {
+  constructor(waypost: Waypost, host: FeatureHost, tasks: Tasks, bytesMax: number) {
     this.#waypost = waypost
     this.#host = host
-    this.#duties = duties
+    this.#tasks = tasks
     this.#bytesMax = bytesMax
-    // Content of duties that an earlier run had stays in the store until it expires.
+    // Leave extra room, because content from an earlier run's tasks stays in the store until it expires.
     extendDht(waypost, { storedBytesMax: 2 * bytesMax })
   }
 
-  /** Takes up the requests of earlier runs. */
+  /** Resumes the requests that earlier runs stored. */
   async restore(): Promise<void> {
     for (const [, bytes] of await this.#host.storage.list(FOLDER))
-      this.#duties.add(this.dutyOf(JSON.parse(new TextDecoder().decode(bytes))))
+      this.#tasks.add(this.taskOf(JSON.parse(new TextDecoder().decode(bytes))))
   }
 
-  /** Resolves when the request is on the disk. */
+  /** Handles an admin's request, and resolves once it has been written to disk. */
   async request(request: KeepRequest): Promise<void> {
-    const duty = this.dutyOf(request)
-    const key = FOLDER + titleOf(duty)
+    const task = this.taskOf(request)
+    const key = FOLDER + titleOf(task)
     if (request.keep === false) {
       await this.#host.storage.commit(new Map([[key, undefined]]))
-      return this.#duties.remove(duty)
+      return this.#tasks.remove(task)
     }
-    if (this.#duties.size >= DUTIES_MAX) throw new RangeError(`the peer has ${DUTIES_MAX} duties already`)
+    if (this.#tasks.size >= TASKS_MAX)
+      throw new RangeError(`the peer has ${TASKS_MAX} tasks, which is the limit`)
     const stored = 'document' in request ? { document: request.document } : { content: request.content }
     await this.#host.storage.commit(new Map([[key, Buffer.from(JSON.stringify(stored))]]))
-    this.#duties.add(duty)
+    this.#tasks.add(task)
   }
 
-  dutyOf(request: KeepRequest): Duty {
+  taskOf(request: KeepRequest): Task {
     const { kind, name, value } = checkRequest(request)
     return {
       kind,
@@ -63,17 +72,17 @@ export class Keeper {
   }
 
   #usedBesides(name: string): number {
-    return this.#duties.status.reduce((sum, duty) => sum + (duty.name === name ? 0 : duty.bytes), 0)
+    return this.#tasks.status.reduce((sum, task) => sum + (task.name === name ? 0 : task.bytes), 0)
   }
 
   #checkSpace(name: string, bytes: number): void {
     const used = this.#usedBesides(name)
     if (used + bytes <= this.#bytesMax) return
-    const problem = `${used} bytes are kept, and ${bytes} more exceed the limit of ${this.#bytesMax / MB} MB`
+    const problem = `${used} bytes are in use, and ${bytes} more would exceed the limit of ${this.#bytesMax / MB} MB`
     throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
 
-  async #keepDocument(link: string, name: string): Promise<RunningDuty> {
+  async #keepDocument(link: string, name: string): Promise<RunningTask> {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, link)
     if (document.problem === 'removed') {
@@ -101,19 +110,20 @@ export class Keeper {
     }
   }
 
-  #inTurn(cid: string): Promise<RunningDuty> {
+  #inTurn(cid: string): Promise<RunningTask> {
     const keeping = this.#fetching.then(() => this.#keepContent(cid))
-    this.#fetching = keeping.catch(() => {}) // The duty gets the error.
+    this.#fetching = keeping.catch(() => {}) // The task gets the error.
     return keeping
   }
 
-  async #keepContent(cid: string): Promise<RunningDuty> {
+  async #keepContent(cid: string): Promise<RunningTask> {
     const dht = openDht(this.#waypost)
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
     const onProgress = ({ total = 0 }: { readonly total: number | undefined }) => {
       try {
-        if (total > CONTENT_MB_MAX * MB) throw new RangeError(`one content has at most ${CONTENT_MB_MAX} MB`)
+        if (total > CONTENT_MB_MAX * MB)
+          throw new RangeError(`a content item must not exceed ${CONTENT_MB_MAX} MB`)
         this.#checkSpace(cid, total)
       } catch (error) {
         tooLarge.abort(error)
@@ -127,14 +137,14 @@ export class Keeper {
   }
 }
 
-/** Throws if the request names no document and no content. */
+/** Parses a request. Throws a TypeError if it names neither a document nor content. */
 export function checkRequest(request: KeepRequest) {
   const { document, content } = (request ?? {}) as { readonly document?: unknown; readonly content?: unknown }
   if (typeof document === 'string') {
     const [value, token] = LINK.exec(document.trim()) ?? []
     if (value === undefined || token === undefined)
       throw new TypeError(
-        "a document needs a link from members.invite('read'), which ends in #waypost= and a secret",
+        "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
       )
     const id = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
     return { kind: 'document', name: `#waypost=${id}`, value } as const
@@ -143,6 +153,6 @@ export function checkRequest(request: KeepRequest) {
     const cid = CID.parse(content as string).toString()
     return { kind: 'content', name: cid, value: cid } as const
   } catch {
-    throw new TypeError('expected the link of a document, or a CID of content from dht.put()')
+    throw new TypeError('expected the invite URL of a document, or a CID from dht.put()')
   }
 }

@@ -1,4 +1,4 @@
-// Starts an always-on peer: one Node client with a kept identity, its limits, and its duties.
+// Starts an always-on peer, which is a Node client with a persistent identity, bandwidth and disk limits, and a list of tasks.
 
 import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -10,9 +10,9 @@ import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
-import { Duties, type Duty } from './duties.ts'
 import { checkRequest, Keeper } from './keeper.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
+import { type Task, Tasks } from './tasks.ts'
 
 export async function openPeer(
   edge: string | readonly string[],
@@ -34,19 +34,19 @@ export async function openPeer(
     const limits = { uploadKbps, downloadKbps, carryKbps: uploadKbps, peerCarryKbps: uploadKbps / 2 }
     await configure(waypost, { mode: 'carrier', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
-    const duties = new Duties(log, host.signal)
-    const keeper = new Keeper(waypost, host, duties, diskMb * MB)
+    const tasks = new Tasks(log, host.signal)
+    const keeper = new Keeper(waypost, host, tasks, diskMb * MB)
     const secret = password === undefined ? {} : { password }
-    for (const name of rooms) duties.add(roomDuty(waypost, name, secret))
-    for (const name of topics) duties.add(topicDuty(waypost, name, secret))
-    if (hop !== false) duties.add(hopDuty(waypost, hop, log))
-    for (const document of documents) duties.add(keeper.dutyOf({ document }))
-    for (const cid of content) duties.add(keeper.dutyOf({ content: cid }))
+    for (const name of rooms) tasks.add(roomTask(waypost, name, secret))
+    for (const name of topics) tasks.add(topicTask(waypost, name, secret))
+    if (hop !== false) tasks.add(hopTask(waypost, hop, log))
+    for (const document of documents) tasks.add(keeper.taskOf({ document }))
+    for (const cid of content) tasks.add(keeper.taskOf({ content: cid }))
     await keeper.restore()
-    if (admins.length > 0 || duties.status.some(({ kind }) => kind === 'content'))
-      duties.add(downloadRoom(waypost))
+    if (admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content'))
+      tasks.add(downloadRoom(waypost))
     waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
-      if (!admins.includes(from.id)) return 'refused: this id is no admin of the peer'
+      if (!admins.includes(from.id)) return 'refused: this id is not an admin of the peer'
       return keeper.request(request).then(
         () => 'accepted',
         ({ message }) => {
@@ -57,8 +57,8 @@ export async function openPeer(
     })
     return {
       waypost,
-      get duties() {
-        return duties.status
+      get tasks() {
+        return tasks.status
       },
       close: waypost.close,
       [Symbol.asyncDispose]: waypost.close,
@@ -69,7 +69,7 @@ export async function openPeer(
   }
 }
 
-function roomDuty(waypost: Waypost, name: string, secret: { readonly password?: string }): Duty {
+function roomTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
   const start = async () => {
     const room = await waypost.join(name, secret)
     return { isOver: () => room.state === 'closed', stop: room.close }
@@ -77,7 +77,7 @@ function roomDuty(waypost: Waypost, name: string, secret: { readonly password?: 
   return { kind: 'room', name, start }
 }
 
-function topicDuty(waypost: Waypost, name: string, secret: { readonly password?: string }): Duty {
+function topicTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
   const start = async () => {
     const topic = await openTopic(waypost, name, secret)
     topic.on('message', () => {}) // Otherwise messages wait for a listener.
@@ -86,15 +86,15 @@ function topicDuty(waypost: Waypost, name: string, secret: { readonly password?:
   return { kind: 'topic', name, start }
 }
 
-function hopDuty(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (line: string) => void): Duty {
+function hopTask(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (line: string) => void): Task {
   const start = async () => {
     const routes = await openPrivateRoutes(waypost, { hop })
     let last = ''
-    // The routes mend themselves, so the check only reports their state.
+    // Private routes recover by themselves, so this check only logs their state.
     const isOver = () => {
       const { layer } = routes.status()
       const line =
-        layer === undefined ? 'hop: waits for a place in the directory' : `hop: in the ${layer} layer`
+        layer === undefined ? 'hop: waiting for a slot in the directory' : `hop: in the ${layer} layer`
       if (line !== last) log(line)
       last = line
       return false
@@ -104,8 +104,11 @@ function hopDuty(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (l
   return { kind: 'hop', name: 'of private routes', start }
 }
 
-/** Peers fetch content in a room that its provider has announced. They reach only the DHT there, and no channel. */
-function downloadRoom(waypost: Waypost): Duty {
+/**
+ * Stays in an announced room where other peers can download our content. The room is hidden, so they cannot reach our channels
+ * through it.
+ */
+function downloadRoom(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
     const room = hostOf(waypost, 'peer').rooms.join(name)
@@ -122,12 +125,12 @@ function checkPeerOptions(options: PeerOptions): void {
   const { rooms = [], topics = [], documents = [], content = [], admins = [] } = options
   for (const name of [...rooms, ...topics])
     if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name))
-      throw new RangeError(`startPeer: ${JSON.stringify(name)} is no valid name of a room or topic`)
+      throw new RangeError(`startPeer: ${JSON.stringify(name)} is not a valid room or topic name`)
   if (typeof (options.hop ?? false) !== 'boolean')
     checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
   for (const id of admins)
     if (!isPeerId(id))
-      throw new RangeError(`startPeer: the admin ${JSON.stringify(id)} is no peer id; use waypost.id`)
+      throw new RangeError(`startPeer: the admin ${JSON.stringify(id)} is not a peer id; use waypost.id`)
   for (const document of documents) checkRequest({ document })
   for (const cid of content) checkRequest({ content: cid })
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {

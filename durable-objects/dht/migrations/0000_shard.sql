@@ -33,7 +33,7 @@ CREATE TABLE `records` (
 CREATE TABLE `splits` (
 	`prefix` text PRIMARY KEY NOT NULL,
 	`at_ms` integer NOT NULL,
-	`told` integer NOT NULL
+	`reported` integer NOT NULL
 ) WITHOUT ROWID;
 --> statement-breakpoint
 CREATE TABLE `states` (

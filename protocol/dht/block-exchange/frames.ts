@@ -6,17 +6,25 @@
 //
 // All other bytes are errors, and end the exchange with this peer.
 
-import { Writer } from '../../core/base/bytes.ts'
+import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
+import { badValue } from '../../core/base/codec.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
-import { BLOCK_BYTES_MAX } from '../content-limits.ts'
+import { FrameSplitter } from '../../core/base/frame-splitter.ts'
+import { MIB } from '../../core/base/units.ts'
+import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 
+/**
+ * The largest block that a peer may send, matching the largest chunk size in common use. A peer that sends more is not asked
+ * again.
+ */
+export const BLOCK_BYTES_MAX = MIB
+
 const KIND = { want: 1, block: 2, missing: 3 } as const
-const DIGEST_BYTES = 32
-const WANT_BYTES = 2 + DIGEST_BYTES
+const WANT_BYTES = 2 + KEY_BYTES
 export const BLOCK_HEAD_BYTES = 5
 
-/** Identifies a block. The codec is not part of it, because the bytes are the same for all codecs. */
+/** Identifies a block by its hash. The codec is left out because it does not affect the block's bytes. */
 export interface BlockName {
   readonly code: HashCode
   readonly digest: Uint8Array
@@ -26,7 +34,7 @@ export function isHashCode(code: number): code is HashCode {
   return code === SHA2_256 || code === BLAKE3
 }
 
-/** Returns the name as text, for the keys of maps. */
+/** Returns the block's name as a string that can be used as a map key. */
 export function blockText({ code, digest }: BlockName): string {
   return `${code.toString(16)}${toBase64url(digest)}`
 }
@@ -48,88 +56,54 @@ export type BlockAnswer =
   | { readonly kind: 'missing' }
 export type FrameProblem = 'malformed' | 'too-large'
 
-/** Splits the bytes of a stream into frames. At most one incomplete frame is in memory. */
-abstract class FrameReader<Frame> {
-  readonly #room: Uint8Array<ArrayBuffer>
-  #buffer: Uint8Array<ArrayBuffer>
-  #length = 0
+/** Splits a byte stream into frames, buffering at most one incomplete frame. */
+class FrameReader<Frame> {
+  readonly #splitter: FrameSplitter
+  readonly #decode: (frame: Uint8Array) => Frame
 
-  constructor(firstBytes: number) {
-    this.#room = new Uint8Array(firstBytes)
-    this.#buffer = this.#room
+  constructor(frameLength: (header: Uint8Array) => number | undefined, decode: (frame: Uint8Array) => Frame) {
+    this.#splitter = new FrameSplitter(BLOCK_HEAD_BYTES, frameLength)
+    this.#decode = decode
   }
 
-  /** Returns the length of the frame that begins with these bytes, or 0 while it is unknown. */
-  protected abstract lengthOf(start: Uint8Array): number | FrameProblem
-  protected abstract frameOf(bytes: Uint8Array<ArrayBuffer>): Frame
-
-  /** Returns the frames that these bytes complete, or an error. After an error the reader cannot be used again. */
-  push(bytes: Uint8Array): readonly Frame[] | FrameProblem {
-    const frames: Frame[] = []
-    for (let at = 0; at < bytes.length; ) {
-      const known = this.lengthOf(this.#buffer.subarray(0, this.#length))
-      if (typeof known === 'string') return known
-      const wanted = known === 0 ? this.#length + 1 : known
-      if (wanted > this.#buffer.length) this.#grow(wanted)
-      const taken = Math.min(bytes.length - at, wanted - this.#length)
-      this.#buffer.set(bytes.subarray(at, at + taken), this.#length)
-      this.#length += taken
-      at += taken
-      const length = this.lengthOf(this.#buffer.subarray(0, this.#length))
-      if (typeof length === 'string') return length
-      if (length > 0 && this.#length === length) frames.push(this.#take(length))
+  /** Returns the frames that the chunk completes, or a problem, after which the reader must be discarded. */
+  push(chunk: Uint8Array): readonly Frame[] | FrameProblem {
+    try {
+      return Array.from(this.#splitter.push(chunk), this.#decode)
+    } catch (error) {
+      if (error instanceof RangeError) return 'too-large'
+      if (error instanceof WireError) return 'malformed'
+      throw error
     }
-    return frames
-  }
-
-  #grow(length: number): void {
-    const larger = new Uint8Array(length)
-    larger.set(this.#buffer.subarray(0, this.#length))
-    this.#buffer = larger
-  }
-
-  #take(length: number): Frame {
-    const isLarge = this.#buffer !== this.#room
-    const bytes = isLarge ? this.#buffer : this.#buffer.slice(0, length)
-    this.#buffer = this.#room
-    this.#length = 0
-    return this.frameOf(bytes)
   }
 }
 
 export class WantReader extends FrameReader<BlockName> {
   constructor() {
-    super(WANT_BYTES)
+    super(wantLength, (frame) => ({ code: frame[1] as HashCode, digest: frame.subarray(2) }))
   }
+}
 
-  protected lengthOf([kind, code]: Uint8Array): number | FrameProblem {
-    if (kind === undefined) return 0
-    if (kind !== KIND.want) return 'malformed'
-    return code === undefined || isHashCode(code) ? WANT_BYTES : 'malformed'
-  }
-
-  protected frameOf(bytes: Uint8Array<ArrayBuffer>): BlockName {
-    return { code: bytes[1] as HashCode, digest: bytes.subarray(2) }
-  }
+function wantLength([kind, code]: Uint8Array): number | undefined {
+  if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) badValue()
+  return code === undefined ? undefined : WANT_BYTES
 }
 
 export class AnswerReader extends FrameReader<BlockAnswer> {
   constructor() {
-    super(BLOCK_HEAD_BYTES)
+    super(answerLength, (frame) =>
+      frame[0] === KIND.missing
+        ? { kind: 'missing' }
+        : { kind: 'block', bytes: frame.subarray(BLOCK_HEAD_BYTES) },
+    )
   }
+}
 
-  protected lengthOf(start: Uint8Array): number | FrameProblem {
-    const [kind] = start
-    if (kind === undefined) return 0
-    if (kind === KIND.missing) return 1
-    if (kind !== KIND.block) return 'malformed'
-    if (start.length < BLOCK_HEAD_BYTES) return 0
-    const length = new DataView(start.buffer, start.byteOffset).getUint32(1)
-    return length > BLOCK_BYTES_MAX ? 'too-large' : BLOCK_HEAD_BYTES + length
-  }
-
-  protected frameOf(bytes: Uint8Array<ArrayBuffer>): BlockAnswer {
-    if (bytes[0] === KIND.missing) return { kind: 'missing' }
-    return { kind: 'block', bytes: bytes.subarray(BLOCK_HEAD_BYTES) }
-  }
+function answerLength(header: Uint8Array): number | undefined {
+  if (header[0] === KIND.missing) return 1
+  if (header[0] !== KIND.block) badValue()
+  if (header.length < BLOCK_HEAD_BYTES) return undefined
+  const length = new Reader(header.subarray(1)).u32()
+  if (length > BLOCK_BYTES_MAX) throw new RangeError(`a block of ${length} bytes is too large`)
+  return BLOCK_HEAD_BYTES + length
 }

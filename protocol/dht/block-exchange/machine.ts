@@ -1,39 +1,81 @@
-// Decides which peer is asked for which block. A block is requested from one peer at a time, and a peer gets a
-// window of requests. Another peer is asked if the first one does not have the block, leaves, stalls, or sends
-// false data. An idle peer is also asked for blocks that another one has not delivered for a while.
+// Schedules a download from several peers by deciding which peer to ask for which block.
+//
+// Each peer has a window of outstanding requests, and a block is normally requested from a single peer. The request moves to
+// another peer if the first one lacks the block, disconnects, stalls or sends corrupt data. When a block is overdue, an idle
+// peer is asked for it too, so that one slow peer cannot hold up the end of the download. client/dht/README.md describes the
+// protocol.
 //
 // Invariants
-// 1. Each wanted block ends with exactly one `got` or `failed`.
-// 2. At most one window of requests is pending at a peer. A block is requested from at most two peers at a time.
-// 3. A peer that lied is never asked again.
+// 1. Every wanted block ends with exactly one `completed` or `failed` effect.
+// 2. A peer never has more than one window of outstanding requests, and a block is requested from at most two peers at a time.
+// 3. A peer that sent invalid data is never asked again.
 
+import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import {
-  EXCHANGE_PEERS_MAX,
-  EXCHANGE_RETRY_MS,
-  EXCHANGE_STALL_MS,
-  EXCHANGE_STEAL_MS,
-  EXCHANGE_TRIES_MAX,
-  EXCHANGE_WINDOW,
-} from '../content-limits.ts'
-import type { ExchangeEffect, ExchangeInput } from './types.ts'
+import { NEVER } from '../../core/base/units.ts'
+import { EXCHANGE_PEERS_MAX } from '../limits.ts'
+import type { DhtDrop } from '../types.ts'
+
+/** Blocks and peers are identified by strings that the host chooses. */
+export type ExchangeInput =
+  | { readonly kind: 'want'; readonly block: string }
+  | { readonly kind: 'provider'; readonly peer: string }
+  /** The search for more providers has finished. */
+  | { readonly kind: 'searched' }
+  /** The peer sent some bytes, so it has not stalled. */
+  | { readonly kind: 'progress'; readonly peer: string }
+  /** The block arrived and was verified. */
+  | { readonly kind: 'received'; readonly peer: string; readonly block: string }
+  | { readonly kind: 'missing'; readonly peer: string; readonly block: string }
+  /** The peer sent a false block or a malformed frame. It is not asked again. */
+  | { readonly kind: 'misbehaved'; readonly peer: string; readonly reason: DhtDrop }
+  /** The stream to the peer ended, or could not be opened. */
+  | { readonly kind: 'lost'; readonly peer: string }
+  | { readonly kind: 'wake' }
+
+export type ExchangeEffect =
+  | { readonly kind: 'open'; readonly peer: string }
+  | { readonly kind: 'ask'; readonly peer: string; readonly block: string }
+  /** The peer sent a corrupt block or a malformed frame, and will not be asked again. */
+  | { readonly kind: 'close'; readonly peer: string }
+  /** The block has arrived. The host has its bytes. */
+  | { readonly kind: 'completed'; readonly block: string; readonly peer: string }
+  /** `missing`: the reachable peers do not have the block. `unreachable`: no peer can be reached. */
+  | { readonly kind: 'failed'; readonly block: string; readonly why: 'missing' | 'unreachable' }
+  /**
+   * The known peers lack some blocks. The host should search for more providers and then report `searched`. Emitted at most
+   * once.
+   */
+  | { readonly kind: 'search' }
+  | { readonly kind: 'drop'; readonly reason: DhtDrop }
+
+/** Outstanding block requests per peer. This is twice what a link keeps in flight, so the link never runs idle. */
+export const EXCHANGE_WINDOW = 8
+/** A block that has not arrived after this time, about thirty slow round trips, is also requested from an idle peer. */
+export const EXCHANGE_STEAL_MS = 3_000
+/**
+ * A stream is closed if the peer has outstanding requests and sends nothing for this long. This is twice the time that a
+ * device needs to switch networks.
+ */
+export const EXCHANGE_STALL_MS = 10_000
+/** Initial backoff after a stream to a peer fails, and the total number of attempts per peer. */
+export const EXCHANGE_RETRY_MS = 500
+export const EXCHANGE_TRIES_MAX = 4
 
 interface Provider {
   readonly peer: string
-  state: 'resting' | 'open' | 'over'
+  state: 'backing-off' | 'open' | 'over'
   /** The peer is not tried again before this time. */
-  restUntilMs: number
+  retryAtMs: number
   failures: number
-  /** Requested blocks that have not arrived, in the order of the requests, with their times. */
+  /** Outstanding requests in the order they were sent, each with the time it was sent. */
   readonly asked: Map<string, number>
   readonly missing: Set<string>
-  heardAtMs: number
+  lastProgressAtMs: number
 }
 
-const NEVER = Number.POSITIVE_INFINITY
-
 export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
-  /** In the order of the calls, because content is read in this order. */
+  /** Blocks that are still missing, in the order they were requested, which is also the order in which the content is read. */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
   #searched = false
@@ -48,8 +90,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   receive(input: ExchangeInput, nowMs: number): readonly ExchangeEffect[] {
     this.#effects = []
     this.#receive(input, nowMs)
-    // `heard` changes only the time of the next wake-up.
-    if (input.kind !== 'heard') this.#settle(nowMs)
+    // Progress on a stream only postpones the stall timeout, so there is nothing to reschedule.
+    if (input.kind !== 'progress') this.#settle(nowMs)
     this.#wakeAtMs = this.#nextWake()
     return this.#effects
   }
@@ -65,65 +107,65 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         this.#searched = true
         return
       case 'wake':
-        return this.#leaveTheSilent(nowMs)
+        return this.#closeStalled(nowMs)
     }
     const provider = this.#providers.get(input.peer)
     if (provider === undefined) return
-    provider.heardAtMs = nowMs
+    provider.lastProgressAtMs = nowMs
     switch (input.kind) {
-      case 'came':
-        return this.#came(provider, input.block)
+      case 'received':
+        return this.#received(provider, input.block)
       case 'missing':
         if (provider.asked.delete(input.block)) provider.missing.add(input.block)
         return
       case 'lost':
-        return provider.state === 'open' ? this.#rest(provider, nowMs) : undefined
-      case 'lied':
-        this.#do({ kind: 'drop', reason: input.reason })
-        if (provider.state === 'open') this.#do({ kind: 'close', peer: provider.peer })
+        return provider.state === 'open' ? this.#backOff(provider, nowMs) : undefined
+      case 'misbehaved':
+        this.#emit({ kind: 'drop', reason: input.reason })
+        if (provider.state === 'open') this.#emit({ kind: 'close', peer: provider.peer })
         provider.asked.clear()
         provider.state = 'over'
     }
   }
 
-  /** A verified block counts, even if its sender has left since. */
-  #came(provider: Provider, block: string): void {
+  /** Accepts a verified block, even if its sender has disconnected in the meantime. */
+  #received(provider: Provider, block: string): void {
     provider.asked.delete(block)
     provider.failures = 0
-    if (this.#wanted.delete(block)) this.#do({ kind: 'got', block, peer: provider.peer })
+    if (this.#wanted.delete(block)) this.#emit({ kind: 'completed', block, peer: provider.peer })
   }
 
   #add(peer: string): void {
     if (this.#providers.has(peer) || this.#providers.size >= EXCHANGE_PEERS_MAX) return
     this.#providers.set(peer, {
       peer,
-      state: 'resting',
-      restUntilMs: 0,
+      state: 'backing-off',
+      retryAtMs: 0,
       failures: 0,
       asked: new Map(),
       missing: new Set(),
-      heardAtMs: 0,
+      lastProgressAtMs: 0,
     })
   }
 
-  #leaveTheSilent(nowMs: number): void {
+  #closeStalled(nowMs: number): void {
     for (const provider of this.#providers.values()) {
-      if (nowMs < silentAtMs(provider)) continue
-      this.#do({ kind: 'close', peer: provider.peer })
-      this.#rest(provider, nowMs)
+      if (nowMs < stalledAtMs(provider)) continue
+      this.#emit({ kind: 'close', peer: provider.peer })
+      this.#backOff(provider, nowMs)
     }
   }
 
-  #rest(provider: Provider, nowMs: number): void {
+  #backOff(provider: Provider, nowMs: number): void {
     provider.asked.clear()
     provider.failures++
-    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'over' : 'resting'
-    provider.restUntilMs = nowMs + EXCHANGE_RETRY_MS * 2 ** (provider.failures - 1)
+    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'over' : 'backing-off'
+    provider.retryAtMs = nowMs + backoffMs(provider.failures - 1, EXCHANGE_RETRY_MS, NEVER)
   }
 
   #settle(nowMs: number): void {
     for (const provider of this.#providers.values()) this.#open(provider, nowMs)
-    // In turns, so that the first peer does not get all requests.
+    // Hand out requests round-robin, so that the first peer does not get all of them.
     for (let asked = true; asked; ) {
       asked = false
       for (const provider of this.#providers.values()) asked = this.#askOne(provider, nowMs) || asked
@@ -131,22 +173,22 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     this.#giveUp()
   }
 
-  /** Opens a stream only if blocks are wanted, because an idle stream costs the peer. */
+  /** Opens a stream only while blocks are missing, because even an idle stream uses up one of the provider's slots. */
   #open(provider: Provider, nowMs: number): void {
-    if (provider.state !== 'resting' || nowMs < provider.restUntilMs) return
+    if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) return
     if (this.#wanted.size === 0) return
     provider.state = 'open'
-    provider.heardAtMs = nowMs
-    this.#do({ kind: 'open', peer: provider.peer })
+    provider.lastProgressAtMs = nowMs
+    this.#emit({ kind: 'open', peer: provider.peer })
   }
 
   #askOne(provider: Provider, nowMs: number): boolean {
     if (provider.state !== 'open' || provider.asked.size >= EXCHANGE_WINDOW) return false
     const block = this.#nextFor(provider, nowMs)
     if (block === undefined) return false
-    if (provider.asked.size === 0) provider.heardAtMs = nowMs
+    if (provider.asked.size === 0) provider.lastProgressAtMs = nowMs
     provider.asked.set(block, nowMs)
-    this.#do({ kind: 'ask', peer: provider.peer, block })
+    this.#emit({ kind: 'ask', peer: provider.peer, block })
     return true
   }
 
@@ -168,7 +210,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return [...this.#providers.values()].flatMap(({ asked }) => asked.get(block) ?? [])
   }
 
-  /** Fails the blocks that no known peer has. Before that, it searches once for more providers. */
+  /** Fails the blocks that no known peer can supply, after searching once for more providers. */
   #giveUp(): void {
     if (this.#searching && !this.#searched) return
     const left = [...this.#providers.values()].filter(({ state }) => state !== 'over')
@@ -176,10 +218,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       if (left.some(({ missing }) => !missing.has(block))) continue
       if (!this.#searched) {
         this.#searching = true
-        return this.#do({ kind: 'search' })
+        return this.#emit({ kind: 'search' })
       }
       this.#wanted.delete(block)
-      this.#do({ kind: 'failed', block, why: left.length > 0 ? 'missing' : 'unreachable' })
+      this.#emit({ kind: 'failed', block, why: left.length > 0 ? 'missing' : 'unreachable' })
     }
   }
 
@@ -190,15 +232,15 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       ({ state, asked }) => state === 'open' && asked.size === 0,
     )
     for (const provider of this.#providers.values()) {
-      if (provider.state === 'resting') atMs = Math.min(atMs, provider.restUntilMs)
-      atMs = Math.min(atMs, silentAtMs(provider))
+      if (provider.state === 'backing-off') atMs = Math.min(atMs, provider.retryAtMs)
+      atMs = Math.min(atMs, stalledAtMs(provider))
       const [oldestMs] = provider.asked.values()
       if (idle && oldestMs !== undefined) atMs = Math.min(atMs, this.#stealAtMs(provider))
     }
     return atMs
   }
 
-  /** Returns when the first pending block of this peer may be requested from an idle peer too. */
+  /** Returns the time at which this peer's oldest outstanding block may also be requested from an idle peer. */
   #stealAtMs({ asked }: Provider): number {
     for (const [block, sinceMs] of asked) {
       const free = [...this.#providers.values()].some(
@@ -210,12 +252,12 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return NEVER
   }
 
-  #do(effect: ExchangeEffect): void {
+  #emit(effect: ExchangeEffect): void {
     this.#effects.push(effect)
   }
 }
 
-/** Returns when the peer counts as stalled. A peer that owes no blocks may stay silent. */
-function silentAtMs({ state, asked, heardAtMs }: Provider): number {
-  return state === 'open' && asked.size > 0 ? heardAtMs + EXCHANGE_STALL_MS : NEVER
+/** Returns the time at which the peer counts as stalled. A peer with no outstanding requests never stalls. */
+function stalledAtMs({ state, asked, lastProgressAtMs }: Provider): number {
+  return state === 'open' && asked.size > 0 ? lastProgressAtMs + EXCHANGE_STALL_MS : NEVER
 }

@@ -1,9 +1,9 @@
-// BLAKE3 by noble, because no platform has it. It loads with the first BLAKE3 digest. It stands apart from
-// protocol/core/crypto/noble.ts, so that it does not load the lattice code.
+// BLAKE3 from noble, since WebCrypto does not support this protocol. This is a separate, lazily loaded module so that computing a digest
+// does not pull in the post-quantum code in protocol/core/crypto/noble.ts.
 
 import { blake3 } from '@noble/hashes/blake3.js'
 
-/** 32 bytes, with no key. */
+/** Returns the unkeyed 32-byte digest. */
 export function blake3Of(bytes: Uint8Array): Uint8Array {
   return blake3(bytes)
 }

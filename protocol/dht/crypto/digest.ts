@@ -1,7 +1,7 @@
-// Digests of values, with the platform's SHA-256 or with BLAKE3. The code of BLAKE3 loads with its first digest.
+// Computes the digests of values, using either the platform's SHA-256 or BLAKE3, which is loaded on first use.
 
 import type { Hash } from '../../core/crypto/suite.ts'
-import { encodeValue } from '../records/value.ts'
+import { encodeValue } from '../records/record.ts'
 import { type HashCode, SHA2_256, type ValueRecord, type Verified } from '../types.ts'
 
 export async function digestOf(hash: Hash, code: HashCode, value: Uint8Array): Promise<Uint8Array> {
@@ -16,7 +16,7 @@ export interface NewValue {
   readonly code?: HashCode
 }
 
-/** Returns a value that can be stored. Its key is its digest. */
+/** Builds a value record, whose key is the digest of the value. */
 export async function makeValue(
   hash: Hash,
   { value, ttlSeconds, code = SHA2_256 }: NewValue,

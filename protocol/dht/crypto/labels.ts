@@ -1,10 +1,11 @@
-// Contexts of the DHT's signatures, and labels of its hashes. Labels have no version, so that a key finds records of all versions.
+// Domain separation for the DHT's signatures and hashes. The hash labels carry no version number, so that keys stay the same
+// across protocol versions.
 
 import { utf8 } from '../../core/base/bytes.ts'
 
-/** For records. Applications choose the value of a record, so it must not pass for a signed handshake. */
+/** Signature context of records. Applications choose a record's value, so its signature must not be usable in a handshake. */
 export const SIGN_RECORD = utf8('waypost/1 record')
-/** For the Merkle root of a list, which must not pass for a record. */
+/** Signature context of provider lists, which keeps them from being mistaken for records. */
 export const SIGN_LIST = utf8('waypost/1 batch')
 
 export const NAME_LABEL = utf8('waypost mutable') // before a PeerId and a salt

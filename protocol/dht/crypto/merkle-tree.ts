@@ -1,8 +1,10 @@
-// The Merkle tree over provided keys, as in RFC 6962. Leaves and inner nodes are hashed with different prefixes, so
-// a node cannot pass for a leaf. If a level has an odd number of nodes, the last one moves up unchanged. The count
-// is signed with the root. Count and index determine the length of a path, and the side of each sibling.
+// The Merkle tree over the keys of a provider list, following RFC 6962. Leaves and inner nodes are hashed with different
+// prefixes, so a node cannot be passed off as a leaf. If a level has an odd number of nodes, the last one moves up unchanged.
+// The number of leaves is signed along with the root; together with a leaf's index, it determines the length of the path and
+// the side of each sibling.
 //
-// SHA-256 runs in JavaScript. For two thousand short hashes, the promises of WebCrypto cost more than the hashes (see README.md).
+// SHA-256 runs in JavaScript here, because for two thousand short inputs WebCrypto's promises cost more than the hashing (see
+// README.md).
 
 import { sha256Block } from '../../core/admission/proof-of-work-solver.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -10,7 +12,10 @@ import { equalBytes } from '../../core/base/bytes.ts'
 const HASH_BYTES = 32
 const WORDS = HASH_BYTES / 4
 
-/** Hashes keys and nodes, given as words. A prefix of one byte shifts the input, so each word of a block has parts of two input words. */
+/**
+ * Hashes leaves and inner nodes that are given as 32-bit words. The one-byte prefix shifts the input, so each word of a
+ * SHA-256 block combines parts of two input words.
+ */
 interface TreeHash {
   leaf(key: Int32Array): Int32Array
   node(left: Int32Array, right: Int32Array): Int32Array
@@ -25,7 +30,10 @@ const NODE_BITS = 8 * (1 + 2 * HASH_BYTES)
 
 function treeHash(): TreeHash {
   const { initial, w, compress } = sha256Block()
-  /** Writes `words` from index `at`, after the remaining byte `before`. Returns its own remaining byte. */
+  /**
+   * Writes `words` into the block at index `at`, preceded by the carried byte `before`. Returns the byte to carry into the
+   * next word.
+   */
   const put = (at: number, before: number, words: Int32Array): number => {
     let carried = before
     for (let i = 0; i < WORDS; i++) {
@@ -61,7 +69,8 @@ function treeHash(): TreeHash {
 let shared: TreeHash | undefined
 
 /**
- * Returns the shared instance. Computing its constants takes longer than checking a path. Hashing is synchronous, so callers never overlap.
+ * Returns a shared instance, because computing the SHA-256 constants takes longer than checking a path. Sharing is safe since
+ * hashing is synchronous.
  */
 function sharedHash(): TreeHash {
   shared ??= treeHash()
@@ -92,7 +101,7 @@ export interface Tree {
   path(index: number): Uint8Array
 }
 
-/** Builds the tree of one or more keys. Each has 32 bytes. */
+/** Builds the tree over one or more 32-byte keys. */
 export function treeOf(keys: readonly Uint8Array[]): Tree {
   if (keys.length === 0) throw new RangeError('a tree needs at least one leaf')
   const hash = sharedHash()

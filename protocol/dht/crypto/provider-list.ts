@@ -1,13 +1,12 @@
-// Signs and verifies lists of provided keys. One signature covers the tree of all keys. The edge gets and verifies
-// the whole list. A reader gets and verifies one key with its path.
+// Signs and verifies provider lists. A single signature covers the Merkle root of all keys in a list. The edge receives and
+// verifies the whole list, while a reader only needs one key and its Merkle path.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
+import { compareBytes } from '../key-space.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
-  compareBytes,
-  coveredProvided,
   encodeHead,
   encodeList,
   PROVIDED_HEAD_BYTES_MAX,
@@ -15,14 +14,14 @@ import {
   type ReadHead,
   readProvidedHead,
   readProvidedList,
+  signedBytesOfList,
 } from '../records/provider-list.ts'
 import type { DhtRefusal, ProvidedHead, ProvidedKey, Verified } from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { isInTree, treeOf } from './merkle-tree.ts'
-import type { VerifyingSuite } from './record-signature.ts'
-import { isLasting, isTimely } from './validity.ts'
+import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'
 
-/** A head with the fields that prove which keys belong to it. */
+/** A list's head, including the fields needed to check that a key belongs to the list. */
 export interface ProvidedTree extends ProvidedHead {
   readonly count: number
   readonly root: Uint8Array
@@ -34,7 +33,10 @@ export interface ProviderListOptions {
   readonly createdMs: number
 }
 
-/** Returns the list for the edge: the head and the sorted keys. Throws RangeError for no keys, too many, or duplicates. */
+/**
+ * Returns the encoded list, consisting of the signed head and the sorted keys. Throws a RangeError if there are no keys, too
+ * many, or duplicates.
+ */
 export async function signProvided(
   { key }: Identity,
   keys: readonly Uint8Array[],
@@ -42,28 +44,28 @@ export async function signProvided(
 ): Promise<Uint8Array> {
   const sorted = [...keys].sort(compareBytes)
   if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX)
-    throw new RangeError(`one to ${DHT_PROVIDED_KEYS_MAX} keys are provided at once, not ${keys.length}`)
+    throw new RangeError(`a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${keys.length}`)
   if (sorted.some(({ length }) => length !== SIZES.hash))
-    throw new RangeError(`a key has ${SIZES.hash} bytes`)
+    throw new RangeError(`each key must be ${SIZES.hash} bytes`)
   if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0))
     throw new RangeError('the provided keys must be distinct')
-  if (!isLasting('provided', providing.ttlSeconds))
+  if (!isValidTtl('provided', providing.ttlSeconds))
     throw new RangeError('the lifetime of the provider list is out of range')
   const { root } = treeOf(sorted)
-  const covered = coveredProvided({ ...providing, count: sorted.length, root }, key.publicKey)
+  const covered = signedBytesOfList({ ...providing, count: sorted.length, root }, key.publicKey)
   const head = encodeHead(covered, await key.sign(SIGN_LIST, covered))
   return encodeList(head, sorted)
 }
 
 export interface VerifiedList {
   readonly head: Verified<ProvidedTree>
-  /** Copies of the keys, because each may go to another shard. */
+  /** The keys are copied, because each may be sent to a different shard. */
   readonly keys: readonly ProvidedKey[]
 }
 
 /**
- * Verifies a list that a peer sent to the edge. The signature comes before the tree. With WebCrypto it costs a tenth of the tree, and
- * elsewhere as much as the tree.
+ * Verifies a list that a peer sent to the edge. The signature is checked before the tree is built, because with WebCrypto it
+ * is ten times cheaper (and without WebCrypto no more expensive).
  */
 export async function verifyProvided(
   suite: VerifyingSuite,
@@ -80,7 +82,7 @@ export async function verifyProvided(
   return { head, keys: list.keys.map((key, index) => ({ key: key.slice(), index, path: tree.path(index) })) }
 }
 
-/** Verifies a head. A reader does this once for all keys of the head. */
+/** Verifies a list's head. A reader only has to do this once for all keys that share the head. */
 export async function verifyProvidedHead(
   suite: VerifyingSuite,
   bytes: Uint8Array,
@@ -111,7 +113,7 @@ async function proveHead(
   { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ReadHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  if (!isTimely('provided', { createdMs, ttlSeconds }, nowMs)) return 'expired'
+  if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) return 'expired'
   if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) return 'wrong-signature'
   const [peer, id] = [await peerIdOf(hash, publicKey), await hash.sha256(bytes)]
   const own = bytes.slice() // a copy, because the original buffer has up to 1,024 keys too

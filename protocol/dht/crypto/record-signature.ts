@@ -1,50 +1,82 @@
-// Signs and verifies records. The checks run in the order of README.md, cheapest first: length, layout, time, key,
-// signature. A node of the mesh also checks quota and sequence, before the signature. So it calls `checkRecord` and
-// `proveRecord` separately.
+// Signs and verifies records, and derives their keys. Checks run cheapest first: length, layout, time, key and finally the
+// signature. `checkRecord` runs everything up to the signature and `verifySignature` verifies the signature, so a caller can put
+// its own checks in between.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
+import { DHT_AHEAD_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
-import { readRecord, recordBytesMax } from '../records/record.ts'
-import { coveredRecord, encodeSigned, type ReadSigned, type SignedTerms } from '../records/signed-record.ts'
-import type { ReadValue } from '../records/value.ts'
+import { type ReadValue, readRecord, recordBytesMax } from '../records/record.ts'
+import {
+  encodeSigned,
+  type ReadSigned,
+  type SignedTerms,
+  signedBytesOfRecord,
+} from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
 import { digestOf } from './digest.ts'
-import { SIGN_RECORD } from './labels.ts'
-import { ipnsKey, nameKey } from './record-keys.ts'
-import { isLasting, isTimely } from './validity.ts'
+import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
+
+// ---- keys of names (a value's key is its digest, and an announcement's key is the PeerId)
+
+/** Returns the DHT key of a name. Anyone who knows the owner and the salt can look the name up, but only the owner can sign it. */
+export function nameKey(hash: Hash, peer: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
+  return hash.sha256(NAME_LABEL, peer, salt)
+}
+
+/** Returns the key of an IPNS name, given as its multihash. */
+export function ipnsKey(hash: Hash, name: Uint8Array): Promise<Uint8Array> {
+  return hash.sha256(IPNS, name)
+}
+
+// ---- lifetimes (a record is valid from slightly before its creation time, to allow for clock skew, until its TTL ends)
+
+type TtlKind = keyof typeof DHT_TTL_SECONDS_MAX
+
+export function isValidTtl(kind: TtlKind, ttlSeconds: number): boolean {
+  return ttlSeconds >= DHT_TTL_SECONDS_MIN && ttlSeconds <= DHT_TTL_SECONDS_MAX[kind]
+}
+
+interface Times {
+  readonly createdMs: number
+  readonly ttlSeconds: number
+}
+
+export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs: number): boolean {
+  if (!isValidTtl(kind, ttlSeconds)) return false
+  return createdMs <= nowMs + DHT_AHEAD_MS && createdMs + ttlSeconds * 1_000 > nowMs
+}
 
 export type VerifyingSuite = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
-/** A record that passed all checks but that of its signature. */
+/** A record that has passed every check except the signature. */
 export interface CheckedRecord {
   readonly record: StoredRecord
   /** Undefined for a value, which has no signature. */
   readonly signed: ReadSigned | undefined
 }
 
-const NO_SALT = new Uint8Array()
-
 export type NewRecord = Omit<SignedTerms, 'salt'> & { readonly salt?: Uint8Array }
 
-/** Throws RangeError if the record would be refused at any time. */
+/** Signs a name or an announcement. Throws a RangeError if the record could never be accepted. */
 export async function signRecord(
   { hash }: Pick<VerifyingSuite, 'hash'>,
   { key, id }: Identity,
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
-  const terms = { ...record, salt: record.salt ?? NO_SALT }
-  if (!isLasting(terms.kind, terms.ttlSeconds))
+  const terms = { ...record, salt: record.salt ?? NO_BYTES }
+  if (!isValidTtl(terms.kind, terms.ttlSeconds))
     throw new RangeError(`the lifetime of the ${terms.kind} is out of range`)
   if (terms.kind === 'announcement' && tryDecodeAnnouncement(terms.value) === undefined)
     throw new RangeError('invalid announcement; make it with encodeAnnouncement()')
-  const covered = coveredRecord(terms, key.publicKey)
+  const covered = signedBytesOfRecord(terms, key.publicKey)
   const bytes = encodeSigned(covered, await key.sign(SIGN_RECORD, covered))
   return (await signedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
 }
 
-/** Runs all checks of a record that is stored under this key. */
+/** Fully verifies a record that is claimed to belong to `key`. */
 export async function verifyRecord(
   suite: VerifyingSuite,
   bytes: Uint8Array,
@@ -52,7 +84,7 @@ export async function verifyRecord(
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   const checked = await checkRecord(suite.hash, bytes, key, nowMs)
-  return typeof checked === 'string' ? checked : proveRecord(suite, checked)
+  return typeof checked === 'string' ? checked : verifySignature(suite, checked)
 }
 
 export async function checkRecord(
@@ -69,14 +101,14 @@ export async function checkRecord(
     case 'value':
       return checkValue(hash, bytes, read, key)
     case 'ipns':
-      // IPNS signatures cannot be verified here, so the record is refused. The edge accepts IPNS records at /routing/v1/ipns.
+      // IPNS signatures cannot be verified here. The edge accepts IPNS records only at /routing/v1/ipns.
       return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
     default:
       return checkSigned(hash, bytes, read, key, nowMs)
   }
 }
 
-export async function proveRecord(
+export async function verifySignature(
   { signatures }: Pick<VerifyingSuite, 'signatures'>,
   { record, signed }: CheckedRecord,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
@@ -92,7 +124,7 @@ async function checkValue(
   { code, ttlSeconds, value }: ReadValue,
   key: Uint8Array,
 ): Promise<CheckedRecord | DhtRefusal> {
-  if (!isLasting('value', ttlSeconds)) return 'expired'
+  if (!isValidTtl('value', ttlSeconds)) return 'expired'
   if (!equalBytes(await digestOf(hash, code, value), key)) return 'wrong-key'
   return { record: { kind: 'value', key, ttlSeconds, bytes }, signed: undefined }
 }
@@ -105,7 +137,7 @@ async function checkSigned(
   nowMs: number,
 ): Promise<CheckedRecord | DhtRefusal> {
   if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined) return 'malformed'
-  if (!isTimely(read.kind, read, nowMs)) return 'expired'
+  if (!isCurrent(read.kind, read, nowMs)) return 'expired'
   const record = await signedRecord(hash, await peerIdOf(hash, read.publicKey), read, bytes)
   return equalBytes(record.key, key) ? { record, signed: read } : 'wrong-key'
 }

@@ -1,48 +1,49 @@
-// Turns requests to the edge into requests to shards. Records are verified here, so shards spend no time on signatures.
+// Verifies incoming DHT requests and converts them to shard requests. This happens in the Worker, so that shards spend no time
+// on signatures.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { DHT_CLOSEST_MAX, DHT_PROVIDERS_ANSWERED_MAX } from '../limits.ts'
-import type { DhtQuestion, DhtRefusal, ShardRequest } from '../types.ts'
+import type { DhtRefusal, DhtRequest, ShardRequest } from '../types.ts'
 import { verifyProvided } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
-/** Returns the shard request of a read, which needs no verification. Returns undefined for a write. */
-export function readingOf(question: DhtQuestion): ShardRequest | undefined {
-  switch (question.kind) {
+/** Converts a read, which needs no verification, to a shard request. Returns undefined for a write. */
+export function asRead(query: DhtRequest): ShardRequest | undefined {
+  switch (query.kind) {
     case 'get':
-      return question
+      return query
     case 'closest':
-      return { ...question, limit: within(question.limit, DHT_CLOSEST_MAX) }
+      return { ...query, limit: within(query.limit, DHT_CLOSEST_MAX) }
     case 'providers':
-      return { ...question, limit: within(question.limit, DHT_PROVIDERS_ANSWERED_MAX) }
+      return { ...query, limit: within(query.limit, DHT_PROVIDERS_ANSWERED_MAX) }
     default:
       return undefined
   }
 }
 
 /**
- * `asker`: the peer whose pass was shown. It may store names of other peers, which count against its own quota.
- * It can announce, and provide keys, only in its own name.
+ * Verifies a request from `asker`, the peer that the pass was issued to. A peer may store other peers' names, which then count
+ * against its own quota, but it can only announce or provide keys for itself.
  */
-export async function verifyQuestion(
+export async function verifyRequest(
   suite: VerifyingSuite,
-  question: DhtQuestion,
+  query: DhtRequest,
   asker: Uint8Array,
   nowMs: number,
 ): Promise<ShardRequest | DhtRefusal> {
-  switch (question.kind) {
+  switch (query.kind) {
     case 'get':
     case 'closest':
     case 'providers':
-      return readingOf(question) ?? 'malformed'
+      return asRead(query) ?? 'malformed'
     case 'put': {
-      const record = await verifyRecord(suite, question.record, question.key, nowMs)
+      const record = await verifyRecord(suite, query.record, query.key, nowMs)
       if (typeof record === 'string') return record
       if (record.kind === 'announcement' && !equalBytes(record.peer, asker)) return 'wrong-key'
       return { kind: 'put', record, owner: asker }
     }
     case 'provide': {
-      const verified = await verifyProvided(suite, question.announcement, nowMs)
+      const verified = await verifyProvided(suite, query.announcement, nowMs)
       if (typeof verified === 'string') return verified
       if (!equalBytes(verified.head.peer, asker)) return 'wrong-key'
       return { kind: 'provide', head: verified.head, keys: verified.keys }
@@ -50,6 +51,6 @@ export async function verifyQuestion(
   }
 }
 
-function within(limit: number, most: number): number {
-  return Math.max(1, Math.min(limit, most))
+function within(limit: number, max: number): number {
+  return Math.max(1, Math.min(limit, max))
 }

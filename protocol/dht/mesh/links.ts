@@ -1,17 +1,92 @@
-// Updates the routing table when links open, close or fall silent. Reports which further links the mesh needs.
+// Keeps the routing table up to date as links open, close or stop responding, and tells the host which additional links the
+// mesh needs.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
-import type { NodeId } from './distance.ts'
-import { MESH_NEAREST_WANTED, MESH_REFRESH_MS } from './limits.ts'
+import { MESH_NEAREST_WANTED } from './limits.ts'
 import { encodeMesh } from './messages.ts'
-import { type Newcomer, Pings } from './pings.ts'
 import { type RoutingEntry, RoutingTable } from './routing-table.ts'
-import type { MeshEffect, Neighbour } from './types.ts'
+import type { MeshEffect, Neighbour, NodeId } from './types.ts'
+
+/** Ping timeout. A neighbour that misses it is used only as a last resort, until it sends another message. */
+export const MESH_PONG_MS = 3_000
+/** How often empty buckets are reported to the host, which may have to visit a room to fill each of them. */
+export const MESH_REFRESH_MS = 30_000
+
+// ---- outstanding pings
+//
+// A node pings a neighbour that left a request unanswered, and the least recently seen neighbour of a full bucket when a
+// newcomer could replace it.
+
+interface Newcomer {
+  readonly neighbour: Neighbour
+  readonly node: NodeId
+  readonly roundTripMs: number | undefined
+}
+
+interface Ping {
+  readonly entry: RoutingEntry
+  readonly sentAtMs: number
+  readonly newcomer: Newcomer | undefined
+}
+
+class Pings {
+  readonly #pings = new Map<number, Ping>()
+
+  get wakeAtMs(): number | undefined {
+    // The map keeps the order of sending, so the first ping is the first to time out.
+    for (const { sentAtMs } of this.#pings.values()) return sentAtMs + MESH_PONG_MS
+    return undefined
+  }
+
+  isPinged(entry: RoutingEntry): boolean {
+    return [...this.#pings.values()].some((ping) => ping.entry === entry)
+  }
+
+  isFree(token: number): boolean {
+    return !this.#pings.has(token)
+  }
+
+  wait(token: number, entry: RoutingEntry, newcomer: Newcomer | undefined, nowMs: number): void {
+    this.#pings.set(token, { entry, sentAtMs: nowMs, newcomer })
+  }
+
+  take(token: number, neighbour: Neighbour): Ping | undefined {
+    const ping = this.#pings.get(token)
+    if (ping?.entry.neighbour !== neighbour) return undefined
+    this.#pings.delete(token)
+    return ping
+  }
+
+  /**
+   * Removes and returns the pings to a neighbour that has disconnected. If that neighbour was waiting to replace another, the
+   * replacement is cancelled.
+   */
+  takeOf(neighbour: Neighbour): Ping[] {
+    const taken: Ping[] = []
+    for (const [token, ping] of this.#pings) {
+      if (ping.newcomer?.neighbour === neighbour) this.#pings.set(token, { ...ping, newcomer: undefined })
+      if (ping.entry.neighbour !== neighbour) continue
+      this.#pings.delete(token)
+      taken.push(ping)
+    }
+    return taken
+  }
+
+  takeOverdue(nowMs: number): Ping[] {
+    const overdue: Ping[] = []
+    for (const [token, ping] of this.#pings) {
+      if (ping.sentAtMs + MESH_PONG_MS > nowMs) break
+      this.#pings.delete(token)
+      overdue.push(ping)
+    }
+    return overdue
+  }
+}
 
 export class MeshLinks {
   readonly neighbours: RoutingTable
   readonly #random: Random
-  readonly #do: (effect: MeshEffect) => void
+  readonly #emit: (effect: MeshEffect) => void
   readonly #pings = new Pings()
   /** When to report the wanted links. Undefined if the mesh needs none. */
   #refreshAtMs: number | undefined
@@ -20,7 +95,7 @@ export class MeshLinks {
   constructor(self: NodeId, random: Random, effect: (effect: MeshEffect) => void) {
     this.neighbours = new RoutingTable(self)
     this.#random = random
-    this.#do = effect
+    this.#emit = effect
   }
 
   get wakeAtMs(): number | undefined {
@@ -30,14 +105,14 @@ export class MeshLinks {
 
   linked(newcomer: Newcomer, nowMs: number): void {
     if (this.neighbours.get(newcomer.neighbour) !== undefined)
-      throw new RangeError(`${newcomer.neighbour} is linked already`)
-    this.#adds(newcomer, nowMs)
-    this.#plansRefresh(nowMs)
+      throw new RangeError(`${newcomer.neighbour} is already linked`)
+    this.#add(newcomer, nowMs)
+    this.#scheduleRefresh(nowMs)
   }
 
   unlinked(neighbour: Neighbour, nowMs: number): void {
     const pings = this.#pings.takeOf(neighbour)
-    if (this.neighbours.get(neighbour) !== undefined) this.#removes(neighbour, pings, nowMs)
+    if (this.neighbours.get(neighbour) !== undefined) this.#remove(neighbour, pings, nowMs)
   }
 
   pong(entry: RoutingEntry, token: number, nowMs: number): boolean {
@@ -45,65 +120,68 @@ export class MeshLinks {
     if (ping === undefined) return false
     const roundTripMs = nowMs - ping.sentAtMs
     entry.roundTripMs = entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
-    if (ping.newcomer !== undefined) this.#do({ kind: 'spare', neighbour: ping.newcomer.neighbour })
+    if (ping.newcomer !== undefined) this.#emit({ kind: 'spare', neighbour: ping.newcomer.neighbour })
     return true
   }
 
-  /** The neighbour left a request unanswered. The ping shows whether it is offline, or only the nodes behind it. */
-  lapsed(entry: RoutingEntry, nowMs: number): void {
+  /**
+   * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour is offline, or only the nodes
+   * beyond it.
+   */
+  timedOut(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.faulted(entry)
-    this.#pingsEntry(entry, undefined, nowMs)
+    this.#ping(entry, undefined, nowMs)
   }
 
-  wakes(nowMs: number): void {
+  onWake(nowMs: number): void {
     for (const { entry, newcomer } of this.#pings.takeOverdue(nowMs)) {
       if (this.neighbours.get(entry.neighbour) !== entry) continue
       entry.silent = true
       if (newcomer === undefined) continue
-      this.#do({ kind: 'spare', neighbour: entry.neighbour })
+      this.#emit({ kind: 'spare', neighbour: entry.neighbour })
       this.neighbours.remove(entry.neighbour)
-      this.#adds(newcomer, nowMs)
+      this.#add(newcomer, nowMs)
     }
     if (this.#refreshAtMs === undefined || this.#refreshAtMs > nowMs) return
     this.#refreshedAtMs = nowMs
-    this.#do({ kind: 'wanted', buckets: this.neighbours.empty, nearest: this.#isLonely })
+    this.#emit({ kind: 'wanted', buckets: this.neighbours.empty, nearest: this.#isLonely })
     this.#refreshAtMs = nowMs + MESH_REFRESH_MS
-    this.#plansRefresh(nowMs)
+    this.#scheduleRefresh(nowMs)
   }
 
-  #adds(newcomer: Newcomer, nowMs: number): void {
+  #add(newcomer: Newcomer, nowMs: number): void {
     const { neighbour, node, roundTripMs } = newcomer
     const added = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
     if (added.kind === 'added') return
-    // Only one new link at a time can wait for the place of an old one.
-    const isHopeless = added.oldest === undefined || this.#pings.isPinged(added.oldest)
-    if (isHopeless) this.#do({ kind: 'spare', neighbour })
-    else this.#pingsEntry(added.oldest, newcomer, nowMs)
+    // Only one newcomer at a time can wait to replace a given neighbour.
+    const cannotReplace = added.oldest === undefined || this.#pings.isPinged(added.oldest)
+    if (cannotReplace) this.#emit({ kind: 'spare', neighbour })
+    else this.#ping(added.oldest, newcomer, nowMs)
   }
 
-  #removes(
+  #remove(
     neighbour: Neighbour,
     pings: readonly { readonly newcomer: Newcomer | undefined }[],
     nowMs: number,
   ) {
     this.neighbours.remove(neighbour)
-    for (const { newcomer } of pings) if (newcomer !== undefined) this.#adds(newcomer, nowMs)
-    this.#plansRefresh(nowMs)
+    for (const { newcomer } of pings) if (newcomer !== undefined) this.#add(newcomer, nowMs)
+    this.#scheduleRefresh(nowMs)
   }
 
-  #pingsEntry(entry: RoutingEntry, newcomer: Newcomer | undefined, nowMs: number): void {
+  #ping(entry: RoutingEntry, newcomer: Newcomer | undefined, nowMs: number): void {
     if (newcomer === undefined && this.#pings.isPinged(entry)) return
     let token = randomU32(this.#random)
     while (!this.#pings.isFree(token)) token = (token + 1) >>> 0
     this.#pings.wait(token, entry, newcomer, nowMs)
-    this.#do({ kind: 'send', neighbour: entry.neighbour, bytes: encodeMesh({ kind: 'ping', token }) })
+    this.#emit({ kind: 'send', neighbour: entry.neighbour, bytes: encodeMesh({ kind: 'ping', token }) })
   }
 
   get #isLonely(): boolean {
     return this.neighbours.size < MESH_NEAREST_WANTED
   }
 
-  #plansRefresh(nowMs: number): void {
+  #scheduleRefresh(nowMs: number): void {
     const isWanted = this.#isLonely || this.neighbours.empty.length > 0
     if (!isWanted) this.#refreshAtMs = undefined
     else this.#refreshAtMs ??= Math.max(nowMs, this.#refreshedAtMs + MESH_REFRESH_MS)

@@ -1,28 +1,38 @@
-// The state of one lookup that this node started: its paths, their results, and when it is complete.
+// The state of one lookup that this node started. A lookup runs several paths in parallel, each starting at a different
+// neighbour, so that a malicious node on one path cannot hide a record. This class counts the paths and their results, and
+// decides when to start another path and when the lookup is complete.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { compareVersions } from '../records/precedence.ts'
 import type { Key } from '../types.ts'
-import { byDistance, type NodeId } from './distance.ts'
-import {
-  MESH_COPIES,
-  MESH_COPIES_DOUBTED,
-  MESH_LOOKUP_MS,
-  MESH_NODES_MAX,
-  MESH_PATHS_AFTER_NOTHING,
-  MESH_QUORUM,
-} from './limits.ts'
-import type { AskKind } from './messages.ts'
-import type { Checked, LookupResult, Neighbour } from './types.ts'
+import { MESH_NODES_MAX } from './limits.ts'
+import type { RequestKind } from './messages.ts'
+import { byDistance, type LookupResult, type Neighbour, type NodeId, type VerifiedItem } from './types.ts'
+
+/**
+ * Extra parallel paths allowed for each path that finds nothing, so that a lookup of a missing record does not try its paths
+ * one by one.
+ */
+const MESH_PATHS_AFTER_NOTHING = 2
+/** A store starts no further paths once this many copies exist (Kademlia's k). */
+const MESH_COPIES = 20
+/** Copies that are written off each time a read-back fails to find the stored record, which triggers two more paths. */
+const MESH_COPIES_DISCOUNTED = 10
+/**
+ * A lookup of a versioned record ends early once this many paths have a result. Two paths could both have missed the latest
+ * version.
+ */
+const MESH_QUORUM = 3
+export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {
-  /** The host's id of the lookup. Undefined if the node republishes a record by itself. The host gets no effects then. */
+  /** The host's id for the lookup. Undefined for automatic republishing, which is not reported to the host. */
   readonly host: number | undefined
   readonly number: bigint
-  readonly kind: AskKind
+  readonly kind: RequestKind
   readonly key: Key
-  /** The record to store. Empty if the lookup searches. */
+  /** The record to store, or empty for a search. */
   readonly bytes: Uint8Array
   readonly detours: number
   readonly paths: number
@@ -32,9 +42,9 @@ export interface LookupPlan {
 export class Lookup {
   readonly plan: LookupPlan
   readonly deadlineMs: number
-  /** Neighbours at which a path began. No other path begins there. */
+  /** Neighbours that have already been the first hop of a path. Each is used only once. */
   readonly used = new Set<Neighbour>()
-  /** No neighbour is left to begin at. */
+  /** True once every neighbour has been used as a first hop. */
   exhausted = false
   #active = 0
   #begun = 0
@@ -44,20 +54,20 @@ export class Lookup {
   #agreed = 0
   #moreAtMs: number
   #graceAtMs: number | undefined
-  #best: Checked | undefined
-  readonly #providers = new Map<string, Checked>()
+  #best: VerifiedItem | undefined
+  readonly #providers = new Map<string, VerifiedItem>()
   readonly #nodes = new Map<string, NodeId>()
   #copies = 0
-  /** State of the path that checks whether a stored record can be found. */
+  /** State of the read-back, an extra path that checks whether a record that we stored can really be found. */
   #readBack: 'not yet' | 'under way' | 'over' = 'not yet'
   #hops = 0
   #hopsOfFirst: number | undefined
 
-  constructor(plan: LookupPlan, nowMs: number, patienceMs: number) {
+  constructor(plan: LookupPlan, nowMs: number, hedgeAfterMs: number) {
     this.plan = plan
     this.deadlineMs = nowMs + MESH_LOOKUP_MS
     this.#allowed = plan.paths
-    this.#moreAtMs = nowMs + patienceMs
+    this.#moreAtMs = nowMs + hedgeAfterMs
   }
 
   /** The next time at which the lookup may have to act without an input. */
@@ -80,50 +90,50 @@ export class Lookup {
     return this.isPut && this.#readBack === 'not yet' && this.#mayBeginMore
   }
 
-  readsBack(): void {
+  startReadBack(): void {
     this.#readBack = 'under way'
   }
 
   /**
-   * `isThere` is also true if no neighbour was left to ask. If the record was not found, some of the reported copies do not count, so that
-   * further paths begin.
+   * Records the outcome of the read-back; `isThere` is also true if there was no neighbour left to ask. If the record was not
+   * found, some of the reported copies are written off so that more paths start.
    */
   wasReadBack(isThere: boolean): void {
     this.#readBack = isThere ? 'over' : 'not yet'
-    if (!isThere) this.#copies = Math.min(this.#copies, MESH_COPIES) - MESH_COPIES_DOUBTED
+    if (!isThere) this.#copies = Math.min(this.#copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
   }
 
   get #mayBeginMore(): boolean {
     return !this.exhausted && this.#begun < this.plan.pathsMax
   }
 
-  pathBegins(): void {
+  onPathStarted(): void {
     this.#active++
     this.#begun++
   }
 
-  pathEnds(hops: number): void {
+  onPathEnded(hops: number): void {
     this.#active--
     this.#hops = Math.max(this.#hops, hops)
   }
 
-  /** The path found nothing. More paths may run at the same time now. */
-  pathIsFruitless(): void {
+  /** Called when a path finds nothing, which allows more paths to run in parallel. */
+  onPathEmpty(): void {
     this.#allowed += MESH_PATHS_AFTER_NOTHING
   }
 
-  /** The path could not begin, because no neighbour was left. */
-  pathFails(): void {
+  /** Called when a path could not start because every neighbour has been used. */
+  onPathUnavailable(): void {
     this.#active--
     this.#begun--
     this.exhausted = true
   }
 
-  /** Allows one more path if the others were silent for `patienceMs`. */
-  waited(nowMs: number, patienceMs: number): void {
+  /** Allows one more path if the others were silent for `hedgeAfterMs`. */
+  waited(nowMs: number, hedgeAfterMs: number): void {
     if (nowMs < this.#moreAtMs) return
     this.#allowed++
-    this.#moreAtMs = nowMs + patienceMs
+    this.#moreAtMs = nowMs + hedgeAfterMs
   }
 
   isOver(nowMs: number): boolean {
@@ -140,7 +150,7 @@ export class Lookup {
     return false
   }
 
-  verifies(): void {
+  startVerification(): void {
     this.#verifying++
   }
 
@@ -148,15 +158,15 @@ export class Lookup {
     this.#verifying--
   }
 
-  /** Counts a path with a good result. The first one starts a short grace period for the others. */
-  agrees(hops: number, nowMs: number, patienceMs: number): void {
+  /** Counts a path that returned a valid result. The first such path starts a short grace period for the others. */
+  countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
     this.#agreed++
     this.#hopsOfFirst ??= hops
-    this.#graceAtMs ??= nowMs + patienceMs
+    this.#graceAtMs ??= nowMs + hedgeAfterMs
   }
 
-  /** Returns false if the item is known, or not newer than the best one. */
-  brings(item: Checked): boolean {
+  /** Adds an item to the result. Returns false if the item is already known, or is not newer than the best one so far. */
+  addItem(item: VerifiedItem): boolean {
     if (this.plan.kind === 'getProviders') {
       const name = toBase64url(item.peer ?? item.digest)
       if (this.#providers.has(name)) return false
@@ -168,11 +178,11 @@ export class Lookup {
     return true
   }
 
-  namesNodes(nodes: readonly NodeId[]): void {
+  addNodes(nodes: readonly NodeId[]): void {
     for (const node of nodes) this.#nodes.set(toBase64url(node), node.slice())
   }
 
-  keeps(copies: number): void {
+  addCopies(copies: number): void {
     this.#copies += copies
   }
 

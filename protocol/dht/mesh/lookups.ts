@@ -1,59 +1,145 @@
-// Runs the lookups that this node started: begins them, adds paths and reports the results. Also republishes the node's own records.
+// Runs the lookups that this node starts, by launching their paths and reporting their results. It also republishes the node's
+// own records.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import { toBase64url } from '../../core/base/encoding.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
-import { NODE_BYTES } from './distance.ts'
 import {
-  MESH_COPIES_OF_PATH,
   MESH_DETOURS,
-  MESH_DETOURS_THOROUGH,
   MESH_HOPS_MAX,
   MESH_LOOKUPS_MAX,
   MESH_NEAR,
   MESH_NODES_MAX,
   MESH_PATH_MS,
-  MESH_PATHS,
-  MESH_PATHS_MAX,
-  MESH_PATIENCE_MS_MAX,
-  MESH_PATIENCE_MS_MIN,
-  MESH_PATIENCE_ROUND_TRIPS,
-  MESH_PUBLISHING_MAX,
-  MESH_STORE_DETOURS,
-  MESH_STORE_PATHS,
 } from './limits.ts'
 import { Lookup } from './lookup.ts'
-import type { AskKind } from './messages.ts'
+import type { RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
-import { MeshRepublisher } from './republisher.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
-import { givenOf, isPut, oneMore, type RequestRouter } from './router.ts'
+import { isPut, itemKindOf, nextHop, type RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
-import type { Checked, MeshConfig, PublicationKind } from './types.ts'
+import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
 
-/** The result of one path. It may contain several items to verify, but counts once. */
-interface Brought {
+/** Detours allowed when storing a record. Every node that the request passes near the key keeps a copy. */
+const MESH_STORE_DETOURS = 4
+/**
+ * Detours allowed in a thorough lookup. While more than MESH_DETOURS remain, a node that gets an empty answer tries another
+ * neighbour too.
+ */
+const MESH_DETOURS_THOROUGH = 3
+/** Number of parallel paths that a lookup starts with, which is one more than Kademlia's alpha. */
+const MESH_PATHS = 4
+/**
+ * Most paths per lookup, which equals a client's number of links. Many may be needed: if a fifth of the nodes are malicious,
+ * two out of three five-hop paths fail, and paths that cross each other are refused.
+ */
+const MESH_PATHS_MAX = 20
+/** Number of parallel paths that a store starts with. Each begins at a different neighbour and leaves its own chain of copies. */
+const MESH_STORE_PATHS = 4
+/**
+ * Most copies credited to one path: one at its end and one per detour. The cap is needed because malicious nodes can claim any
+ * number.
+ */
+const MESH_COPIES_OF_PATH = 5
+/**
+ * Bounds on how long a lookup waits for its paths before starting another. Until a path has been timed, the wait is the given
+ * multiple of a neighbour's round-trip time.
+ */
+export const MESH_HEDGE_MS_MIN = 400
+export const MESH_HEDGE_MS_MAX = 3_000
+const MESH_HEDGE_ROUND_TRIPS = 6
+/**
+ * Interval at which our own records are republished, with 25% jitter. On average, 15 of the 20 nodes with a copy are still
+ * online by then (assuming Weibull sessions with a mean of 24 minutes).
+ */
+export const MESH_REPUBLISH_MS = 600_000
+/** Most records that a node republishes. Adding another throws a RangeError. */
+const MESH_PUBLISHED_MAX = 256
+/** Most records that are republished at the same time, so that the node has capacity left for other work. */
+const MESH_PUBLISHING_MAX = 4
+
+// ---- republishing
+//
+// Only a record's owner republishes it. Other nodes do not replicate records among themselves, because the receiver could not
+// tell whether the copy was justified. As a result, a record disappears soon after its owner goes offline.
+
+interface MeshPublication {
+  readonly itemKind: PublicationKind
+  readonly key: Key
+  readonly item: VerifiedItem
+}
+
+const POSTPONED_MS = 1_000
+
+export class MeshRepublisher {
+  readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
+
+  get wakeAtMs(): number | undefined {
+    let first: number | undefined
+    for (const { dueAtMs } of this.#publications.values()) {
+      if (first === undefined || dueAtMs < first) first = dueAtMs
+    }
+    return first
+  }
+
+  /** Adds a record, which is due for publication immediately. */
+  add(publication: MeshPublication, nowMs: number): void {
+    const name = toBase64url(publication.key)
+    if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
+      throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
+    this.#publications.set(name, { ...publication, dueAtMs: nowMs })
+  }
+
+  remove(key: Key): void {
+    this.#publications.delete(toBase64url(key))
+  }
+
+  /** Delays the records that are due, because too many are being stored. */
+  postpone(nowMs: number): void {
+    for (const publication of this.#publications.values())
+      publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONED_MS)
+  }
+
+  /**
+   * Returns a record that is due and schedules its next publication. `chance` adds jitter, so that records do not stay
+   * synchronized.
+   */
+  takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
+    for (const [name, publication] of this.#publications) {
+      if (publication.item.expiresAtMs <= dateMs) this.#publications.delete(name)
+      else if (publication.dueAtMs <= nowMs) {
+        publication.dueAtMs = nowMs + MESH_REPUBLISH_MS * (0.75 + chance / 2)
+        return publication
+      }
+    }
+    return undefined
+  }
+}
+
+/** The result of one path. It may contain several items to verify, but counts only once towards the quorum. */
+interface PathResult {
   readonly hops: number
   agreed: boolean
 }
 
 const PUTS = { record: 'store', provided: 'addProvider' } as const
-const NOTHING = new Uint8Array()
 
 export class Lookups {
-  readonly #ground: NodeState
-  readonly #carrier: RequestRouter
+  readonly #state: NodeState
+  readonly #router: RequestRouter
   readonly #config: Pick<MeshConfig, 'paths' | 'pathsMax'>
-  readonly #patience = new PathTimeout()
+  readonly #pathTimeout = new PathTimeout()
   readonly #published = new MeshRepublisher()
   /** Lookups with their active paths. */
   readonly #lookups = new Map<Lookup, Set<OwnPath>>()
-  /** How many of the lookups republish a record. The host gets no effects of these. */
+  /** Number of running lookups that republish a record. These are not reported to the host. */
   #publishing = 0
 
-  constructor(ground: NodeState, carrier: RequestRouter, config: Pick<MeshConfig, 'paths' | 'pathsMax'>) {
-    this.#ground = ground
-    this.#carrier = carrier
+  constructor(state: NodeState, router: RequestRouter, config: Pick<MeshConfig, 'paths' | 'pathsMax'>) {
+    this.#state = state
+    this.#router = router
     this.#config = config
   }
 
@@ -64,26 +150,26 @@ export class Lookups {
     return first
   }
 
-  find(host: number, kind: AskKind, key: Key, isThorough: boolean): void {
+  find(host: number, kind: RequestKind, key: Key, isThorough: boolean): void {
     const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
-    const lookup = this.#begin(host, kind, key, NOTHING, detours)
-    const { held, links, nowMs, dateMs } = this.#ground
-    if (kind === 'findNode') return lookup.namesNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
+    const lookup = this.#begin(host, kind, key, NO_BYTES, detours)
+    const { held, links, nowMs, dateMs } = this.#state
+    if (kind === 'findNode') return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
     const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
     const here = kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
-    for (const item of here) this.#brings(lookup, item)
-    if (here.length > 0) lookup.agrees(0, nowMs, this.#patienceMs)
+    for (const item of here) this.#addItem(lookup, item)
+    if (here.length > 0) lookup.countResult(0, nowMs, this.#hedgeAfterMs)
   }
 
-  put(host: number | undefined, given: PublicationKind, key: Key, item: Checked): void {
-    const lookup = this.#begin(host, PUTS[given], key, item.bytes, MESH_STORE_DETOURS)
-    const { held, links, dateMs } = this.#ground
+  put(host: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
+    const lookup = this.#begin(host, PUTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
+    const { held, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-    if (isNear && held.put(given, key, item, dateMs)) lookup.keeps(1)
+    if (isNear && held.put(itemKind, key, item, dateMs)) lookup.addCopies(1)
   }
 
-  publish(given: PublicationKind, key: Key, item: Checked): void {
-    this.#published.add({ given, key: key.slice(), item }, this.#ground.nowMs)
+  publish(itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
+    this.#published.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
 
   retract(key: Key): void {
@@ -91,40 +177,40 @@ export class Lookups {
   }
 
   cancel(host: number): void {
-    for (const lookup of this.#lookups.keys()) if (lookup.plan.host === host) this.#forgets(lookup)
+    for (const lookup of this.#lookups.keys()) if (lookup.plan.host === host) this.#forget(lookup)
   }
 
-  wakes(): void {
-    const { nowMs, dateMs, random } = this.#ground
+  onWake(): void {
+    const { nowMs, dateMs, random } = this.#state
     while (this.#publishing < MESH_PUBLISHING_MAX) {
       const due = this.#published.takeDue(nowMs, dateMs, random())
       if (due === undefined) return
-      this.put(undefined, due.given, due.key, due.item)
+      this.put(undefined, due.itemKind, due.key, due.item)
     }
     this.#published.postpone(nowMs)
   }
 
   /** Runs after every input. Begins the paths that lookups need, and completes finished lookups. */
   settle(): void {
-    const { nowMs } = this.#ground
+    const { nowMs } = this.#state
     for (const lookup of this.#lookups.keys()) {
-      lookup.waited(nowMs, this.#patienceMs)
-      while (!lookup.isOver(nowMs) && lookup.wantsPath) this.#beginsPath(lookup)
+      lookup.waited(nowMs, this.#hedgeAfterMs)
+      while (!lookup.isOver(nowMs) && lookup.wantsPath) this.#startPath(lookup)
       if (!lookup.isOver(nowMs)) continue
-      if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) this.#readsBack(lookup)
+      if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) this.#startReadBack(lookup)
       if (!lookup.isOver(nowMs)) continue
-      this.#forgets(lookup)
+      this.#forget(lookup)
       const { host } = lookup.plan
-      if (host !== undefined) this.#ground.do({ kind: 'done', lookup: host, result: lookup.result })
+      if (host !== undefined) this.#state.emit({ kind: 'done', lookup: host, result: lookup.result })
     }
   }
 
-  #begin(host: number | undefined, kind: AskKind, key: Key, bytes: Uint8Array, detours: number): Lookup {
+  #begin(host: number | undefined, kind: RequestKind, key: Key, bytes: Uint8Array, detours: number): Lookup {
     if (key.length !== NODE_BYTES) throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
     if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX)
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
     if (host === undefined) this.#publishing++
-    const { nowMs } = this.#ground
+    const { nowMs } = this.#state
     const finding = {
       paths: this.#config.paths ?? MESH_PATHS,
       pathsMax: this.#config.pathsMax ?? MESH_PATHS_MAX,
@@ -139,36 +225,36 @@ export class Lookups {
       detours,
       ...(isPut(kind) ? storing : finding),
     }
-    const lookup = new Lookup(plan, nowMs, this.#patienceMs)
+    const lookup = new Lookup(plan, nowMs, this.#hedgeAfterMs)
     this.#lookups.set(lookup, new Set())
     return lookup
   }
 
-  #beginsPath(lookup: Lookup): void {
+  #startPath(lookup: Lookup): void {
     const { kind, key, bytes, number, detours } = lookup.plan
-    const beganAtMs = this.#ground.nowMs
+    const beganAtMs = this.#state.nowMs
     const usedBefore = lookup.used.size
     const paths = this.#lookups.get(lookup)
     const path: OwnPath = {
       used: lookup.used,
       answered: (answer, from) => {
         paths?.delete(path)
-        this.#patience.measured(this.#ground.nowMs - beganAtMs)
+        this.#pathTimeout.measured(this.#state.nowMs - beganAtMs)
         this.#pathAnswered(lookup, from, answer)
       },
       ended: () => {
         paths?.delete(path)
-        if (lookup.used.size === usedBefore) lookup.pathFails()
-        else lookup.pathEnds(0)
+        if (lookup.used.size === usedBefore) lookup.onPathUnavailable()
+        else lookup.onPathEnded(0)
       },
     }
-    lookup.pathBegins()
+    lookup.onPathStarted()
     paths?.add(path)
-    this.#asks(kind, key, bytes, number, detours, lookup.deadlineMs, path)
+    this.#sendRequest(kind, key, bytes, number, detours, lookup.deadlineMs, path)
   }
 
   /** Searches for the stored record through an unused neighbour. This exposes nodes that only claim to have stored it. */
-  #readsBack(lookup: Lookup): void {
+  #startReadBack(lookup: Lookup): void {
     const { kind, key, bytes } = lookup.plan
     const usedBefore = lookup.used.size
     const paths = this.#lookups.get(lookup)
@@ -179,20 +265,20 @@ export class Lookups {
     const path: OwnPath = {
       used: lookup.used,
       answered: (answer) => {
-        const told =
+        const returned =
           answer.kind === 'record' ? [answer.bytes] : answer.kind === 'providers' ? answer.provided : []
-        isOver(told.some((one) => equalBytes(one, bytes)))
+        isOver(returned.some((one) => equalBytes(one, bytes)))
       },
       ended: () => isOver(lookup.used.size === usedBefore),
     }
-    lookup.readsBack()
+    lookup.startReadBack()
     paths?.add(path)
     const asks = kind === 'store' ? 'findValue' : 'getProviders'
-    this.#asks(asks, key, NOTHING, this.#number(), MESH_DETOURS, lookup.deadlineMs, path)
+    this.#sendRequest(asks, key, NO_BYTES, this.#number(), MESH_DETOURS, lookup.deadlineMs, path)
   }
 
-  #asks(
-    kind: AskKind,
+  #sendRequest(
+    kind: RequestKind,
     key: Key,
     bytes: Uint8Array,
     lookup: bigint,
@@ -200,73 +286,76 @@ export class Lookups {
     deadlineMs: number,
     path: OwnPath,
   ): void {
-    // The router treats it like a request from a neighbour, with all hops left.
-    const withinMs = Math.min(MESH_PATH_MS, deadlineMs - this.#ground.nowMs)
-    this.#carrier.begin({ kind, token: 0, lookup, hops: MESH_HOPS_MAX, detours, withinMs, key, bytes }, path)
+    // The router handles our own path like a neighbour's request that still has all its hops.
+    const withinMs = Math.min(MESH_PATH_MS, deadlineMs - this.#state.nowMs)
+    this.#router.begin({ kind, token: 0, lookup, hops: MESH_HOPS_MAX, detours, withinMs, key, bytes }, path)
   }
 
-  /** Returns the id of a new lookup. The router refuses that lookup if it comes back to this node. */
+  /** Generates a lookup id, and registers it so that the router refuses the lookup if it loops back to this node. */
   #number(): bigint {
-    const { random } = this.#ground
+    const { random } = this.#state
     const number = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
-    this.#carrier.originates(number)
+    this.#router.markAsOurs(number)
     return number
   }
 
   #pathAnswered(lookup: Lookup, from: RoutingEntry, answer: PathAnswer): void {
     const { kind, key } = lookup.plan
-    const hops = oneMore(answer.hops)
-    lookup.pathEnds(hops)
-    if (answer.kind === 'stored') return lookup.keeps(Math.min(answer.copies, MESH_COPIES_OF_PATH))
+    const hops = nextHop(answer.hops)
+    lookup.onPathEnded(hops)
+    if (answer.kind === 'stored') return lookup.addCopies(Math.min(answer.copies, MESH_COPIES_OF_PATH))
     if (answer.kind === 'nodes') {
-      lookup.namesNodes(answer.nodes)
-      if (kind === 'findNode') lookup.agrees(hops, this.#ground.nowMs, this.#patienceMs)
-      else lookup.pathIsFruitless()
+      lookup.addNodes(answer.nodes)
+      if (kind === 'findNode') lookup.countResult(hops, this.#state.nowMs, this.#hedgeAfterMs)
+      else lookup.onPathEmpty()
       return
     }
-    const brought: Brought = { hops, agreed: false }
+    const result: PathResult = { hops, agreed: false }
     for (const bytes of answer.kind === 'record' ? [answer.bytes] : answer.provided) {
-      if (lookup.knows(bytes)) this.#agrees(lookup, brought)
+      if (lookup.knows(bytes)) this.#countResult(lookup, result)
       else {
-        lookup.verifies()
-        this.#ground.verify(givenOf(kind), key, bytes, (item) => this.#found(lookup, from, brought, item))
+        lookup.startVerification()
+        this.#state.verify(itemKindOf(kind), key, bytes, (item) => this.#found(lookup, from, result, item))
       }
     }
   }
 
-  #found(lookup: Lookup, from: RoutingEntry, brought: Brought, item: Checked | undefined): void {
+  #found(lookup: Lookup, from: RoutingEntry, result: PathResult, item: VerifiedItem | undefined): void {
     if (!this.#lookups.has(lookup)) return
     lookup.verified()
-    if (item === undefined) return this.#ground.lie(from, 'unverified')
-    this.#brings(lookup, item)
-    this.#agrees(lookup, brought)
+    if (item === undefined) return this.#state.reject(from, 'unverified')
+    this.#addItem(lookup, item)
+    this.#countResult(lookup, result)
   }
 
-  #brings(lookup: Lookup, item: Checked): void {
+  #addItem(lookup: Lookup, item: VerifiedItem): void {
     const { host } = lookup.plan
-    if (lookup.brings(item) && host !== undefined) this.#ground.do({ kind: 'found', lookup: host, item })
+    if (lookup.addItem(item) && host !== undefined) this.#state.emit({ kind: 'found', lookup: host, item })
   }
 
-  #agrees(lookup: Lookup, brought: Brought): void {
-    if (!brought.agreed) lookup.agrees(brought.hops, this.#ground.nowMs, this.#patienceMs)
-    brought.agreed = true
+  #countResult(lookup: Lookup, result: PathResult): void {
+    if (!result.agreed) lookup.countResult(result.hops, this.#state.nowMs, this.#hedgeAfterMs)
+    result.agreed = true
   }
 
-  #forgets(lookup: Lookup): void {
+  #forget(lookup: Lookup): void {
     const paths = this.#lookups.get(lookup)
     this.#lookups.delete(lookup)
     if (lookup.plan.host === undefined) this.#publishing--
-    if (paths !== undefined && paths.size > 0) this.#carrier.forget(paths)
+    if (paths !== undefined && paths.size > 0) this.#router.forget(paths)
   }
 
-  get #patienceMs(): number {
-    return this.#patience.ms(this.#ground.links.neighbours.medianRoundTripMs)
+  get #hedgeAfterMs(): number {
+    return this.#pathTimeout.ms(this.#state.links.neighbours.medianRoundTripMs)
   }
 }
 
 const UNKNOWN_ROUND_TRIP_MS = 200
 
-/** How long a path may be silent before another one starts: the mean time plus four times its deviation, as in TCP. */
+/**
+ * Estimates how long to wait for a path before starting another. Like TCP's retransmission timeout, it is the smoothed mean
+ * plus four times the deviation.
+ */
 export class PathTimeout {
   #meanMs: number | undefined
   #spreadMs = 0
@@ -284,8 +373,8 @@ export class PathTimeout {
   ms(roundTripMs: number | undefined): number {
     const ms =
       this.#meanMs === undefined
-        ? (roundTripMs ?? UNKNOWN_ROUND_TRIP_MS) * MESH_PATIENCE_ROUND_TRIPS
+        ? (roundTripMs ?? UNKNOWN_ROUND_TRIP_MS) * MESH_HEDGE_ROUND_TRIPS
         : this.#meanMs + 4 * this.#spreadMs
-    return Math.min(MESH_PATIENCE_MS_MAX, Math.max(MESH_PATIENCE_MS_MIN, ms))
+    return Math.min(MESH_HEDGE_MS_MAX, Math.max(MESH_HEDGE_MS_MIN, ms))
   }
 }

@@ -1,104 +1,117 @@
-// A node of the mesh. It runs lookups, stores records for others, and forwards their requests. README.md describes it.
+// The state machine of a mesh node. The mesh is a Kademlia-style DHT among peers. A browser cannot contact arbitrary nodes, so
+// lookups are recursive: each node forwards a request to the neighbour closest to the key, and the answer travels back along
+// the same path.
+//
+// `Lookups` runs this node's own lookups, `RequestRouter` forwards requests, and `NodeState` holds what they share. README.md
+// has the details.
 //
 // Invariants
-// 1. Requests go only to neighbours, whose node ids are verified. A node forwards each lookup once.
-// 2. An unanswered request is removed at its deadline. Each lookup of the host gets one `done`, unless the host cancels it.
-// 3. Only verified records are stored, or reported as found.
-// 4. The memory that neighbours can use is bounded: by their number, the requests of each, the verifications, and the record store.
+// 1. Requests go only to neighbours, whose node ids have been verified. A node forwards each lookup at most once.
+// 2. An unanswered request is removed at its deadline. Every lookup by the host ends with one `done`, unless the host cancels
+//    it.
+// 3. Only verified records are stored or reported as found.
+// 4. Neighbours can use only a bounded amount of memory, because their number, their pending requests, the running
+//    verifications and the record store are all limited.
 
 import type { DateOf } from '../../core/base/machine-interface.ts'
-import { NODE_BYTES } from './distance.ts'
 import { Lookups } from './lookups.ts'
-import { isAsk, tryDecodeMesh } from './messages.ts'
+import { isRequest, tryDecodeMesh } from './messages.ts'
 import { NodeState } from './node-state.ts'
 import { RequestRouter } from './router.ts'
-import type { MeshConfig, MeshEffect, MeshInput, MeshMachine, Neighbour } from './types.ts'
+import {
+  type MeshConfig,
+  type MeshEffect,
+  type MeshInput,
+  type MeshMachine,
+  type Neighbour,
+  NODE_BYTES,
+} from './types.ts'
 
 const FINDS = { nodes: 'findNode', value: 'findValue', providers: 'getProviders' } as const
 
 export class MeshNode implements MeshMachine {
-  readonly #ground: NodeState
-  readonly #carrier: RequestRouter
-  readonly #searches: Lookups
+  readonly #state: NodeState
+  readonly #router: RequestRouter
+  readonly #lookups: Lookups
   readonly #dateOf: DateOf | undefined
 
   constructor(config: MeshConfig) {
     const { self, random } = config
     if (self.length !== NODE_BYTES) throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
     this.#dateOf = config.dateOf
-    this.#ground = new NodeState(self, random)
-    this.#carrier = new RequestRouter(this.#ground)
-    this.#searches = new Lookups(this.#ground, this.#carrier, config)
+    this.#state = new NodeState(self, random)
+    this.#router = new RequestRouter(this.#state)
+    this.#lookups = new Lookups(this.#state, this.#router, config)
   }
 
   /** Number of records and providers that the node stores for others. */
   get held(): number {
-    return this.#ground.held.records
+    return this.#state.held.records
   }
 
   get neighbours(): number {
-    return this.#ground.links.neighbours.size
+    return this.#state.links.neighbours.size
   }
 
   get wakeAtMs(): number | undefined {
-    const times = [this.#ground.links.wakeAtMs, this.#carrier.wakeAtMs, this.#searches.wakeAtMs]
+    const times = [this.#state.links.wakeAtMs, this.#router.wakeAtMs, this.#lookups.wakeAtMs]
     const due = times.filter((time) => time !== undefined)
     return due.length === 0 ? undefined : Math.min(...due)
   }
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
-    this.#ground.begins(nowMs, this.#dateOf?.(nowMs) ?? nowMs)
+    this.#state.beginInput(nowMs, this.#dateOf?.(nowMs) ?? nowMs)
     this.#receive(input)
-    this.#searches.settle()
-    return this.#ground.effects
+    this.#lookups.settle()
+    return this.#state.effects
   }
 
   #receive(input: MeshInput): void {
-    const { links, nowMs } = this.#ground
+    const { links, nowMs } = this.#state
     switch (input.kind) {
       case 'linked':
         return links.linked(input, nowMs)
       case 'unlinked':
         links.unlinked(input.neighbour, nowMs)
-        return this.#carrier.unlinked(input.neighbour)
+        return this.#router.unlinked(input.neighbour)
       case 'message':
         return this.#message(input.neighbour, input.bytes)
       case 'find':
-        return this.#searches.find(input.lookup, FINDS[input.wanted], input.key, input.thorough ?? false)
+        return this.#lookups.find(input.lookup, FINDS[input.wanted], input.key, input.thorough ?? false)
       case 'put':
-        return this.#searches.put(input.lookup, input.given, input.key, input.item)
+        return this.#lookups.put(input.lookup, input.itemKind, input.key, input.item)
       case 'cancel':
-        return this.#searches.cancel(input.lookup)
+        return this.#lookups.cancel(input.lookup)
       case 'publish':
-        return this.#searches.publish(input.given, input.key, input.item)
+        return this.#lookups.publish(input.itemKind, input.key, input.item)
       case 'retract':
-        return this.#searches.retract(input.key)
+        return this.#lookups.retract(input.key)
       case 'verified':
-        return this.#ground.verified(input.task, input.item)
+        return this.#state.verified(input.task, input.item)
       case 'wake':
-        links.wakes(nowMs)
-        this.#carrier.wakes()
-        return this.#searches.wakes()
+        links.onWake(nowMs)
+        this.#router.onWake()
+        return this.#lookups.onWake()
     }
   }
 
   #message(neighbour: Neighbour, bytes: Uint8Array): void {
-    const { links, nowMs } = this.#ground
+    const { links, nowMs } = this.#state
     const entry = links.neighbours.get(neighbour)
-    if (entry === undefined) return this.#ground.drop('unknown-peer', neighbour)
-    if (!links.neighbours.hears(entry, bytes.length, nowMs))
-      return this.#ground.drop('rate-limited', neighbour)
+    if (entry === undefined) return this.#state.drop('unknown-peer', neighbour)
+    if (!links.neighbours.admitMessage(entry, bytes.length, nowMs))
+      return this.#state.drop('rate-limited', neighbour)
     const message = tryDecodeMesh(bytes)
-    if (message === undefined) return this.#ground.lie(entry, 'malformed')
-    if (isAsk(message)) return this.#carrier.asked(entry, message)
+    if (message === undefined) return this.#state.reject(entry, 'malformed')
+    if (isRequest(message)) return this.#router.asked(entry, message)
     switch (message.kind) {
       case 'ping':
-        return this.#ground.send(entry, { kind: 'pong', token: message.token })
+        return this.#state.send(entry, { kind: 'pong', token: message.token })
       case 'pong':
-        if (!links.pong(entry, message.token, nowMs)) this.#ground.drop('stale', neighbour)
+        if (!links.pong(entry, message.token, nowMs)) this.#state.drop('stale', neighbour)
         return
       default:
-        return this.#carrier.answered(entry, message)
+        return this.#router.answered(entry, message)
     }
   }
 }

@@ -3,18 +3,25 @@
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
+import { MIB } from '../../core/base/units.ts'
+import { compareDistance } from '../key-space.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import { compareVersions } from '../records/precedence.ts'
-import { compareDistance } from '../shard-name.ts'
 import type { Key } from '../types.ts'
-import type { NodeId } from './distance.ts'
-import { MESH_HELD_BYTES_MAX, MESH_HELD_RECORDS_MAX, MESH_PROVIDERS_MAX } from './limits.ts'
-import type { Checked, PublicationKind } from './types.ts'
+import { MESH_PROVIDERS_MAX } from './limits.ts'
+import type { NodeId, PublicationKind, VerifiedItem } from './types.ts'
+
+/**
+ * How much a node stores for others, sized for a browser tab. Beyond either limit, the keys farthest from the node are
+ * evicted.
+ */
+export const MESH_HELD_RECORDS_MAX = 1_024
+export const MESH_HELD_BYTES_MAX = 8 * MIB
 
 interface Slot {
   readonly key: Key
-  record: Checked | undefined
-  readonly providers: Map<string, Checked>
+  record: VerifiedItem | undefined
+  readonly providers: Map<string, VerifiedItem>
 }
 
 export class RecordStore {
@@ -37,13 +44,16 @@ export class RecordStore {
     return this.#bytes
   }
 
-  /** Copies the bytes. Returns false if a newer item is stored, if this one has expired, or if the store is full of nearer keys. */
-  put(given: PublicationKind, key: Key, item: Checked, nowMs: number): boolean {
+  /**
+   * Stores a copy of the item. Returns false if it has expired, if a newer version is stored, or if the store is full of
+   * closer keys.
+   */
+  put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false
     const name = toBase64url(key)
     const slot = this.#slots.get(name) ?? { key: key.slice(), record: undefined, providers: new Map() }
     const kept = { ...item, bytes: item.bytes.slice() }
-    if (given === 'record') {
+    if (itemKind === 'record') {
       if (
         slot.record !== undefined &&
         slot.record.expiresAtMs > nowMs &&
@@ -62,15 +72,15 @@ export class RecordStore {
     }
     this.#count(kept, 1)
     this.#slots.set(name, slot)
-    return this.#fits(name, nowMs)
+    return this.#evictUntilWithinLimits(name, nowMs)
   }
 
-  record(key: Key, nowMs: number): Checked | undefined {
+  record(key: Key, nowMs: number): VerifiedItem | undefined {
     const record = this.#slots.get(toBase64url(key))?.record
     return record !== undefined && record.expiresAtMs > nowMs ? record : undefined
   }
 
-  providers(key: Key, nowMs: number): Checked[] {
+  providers(key: Key, nowMs: number): VerifiedItem[] {
     const providers = this.#slots.get(toBase64url(key))?.providers
     return providers === undefined
       ? []
@@ -84,9 +94,9 @@ export class RecordStore {
   }
 
   /** Deletes items until the store is within its limits. Returns whether the key `name` is still stored. */
-  #fits(name: string, nowMs: number): boolean {
+  #evictUntilWithinLimits(name: string, nowMs: number): boolean {
     if (!this.#isFull) return true
-    for (const [other, slot] of this.#slots) this.#expires(other, slot, nowMs)
+    for (const [other, slot] of this.#slots) this.#removeExpired(other, slot, nowMs)
     while (this.#isFull) {
       let [farthest, slot] = [...this.#slots][0] as [string, Slot]
       for (const [other, candidate] of this.#slots) {
@@ -103,7 +113,7 @@ export class RecordStore {
     return this.#records > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
   }
 
-  #expires(name: string, slot: Slot, nowMs: number): void {
+  #removeExpired(name: string, slot: Slot, nowMs: number): void {
     if (slot.record !== undefined && slot.record.expiresAtMs <= nowMs) {
       this.#count(slot.record, -1)
       slot.record = undefined
@@ -116,7 +126,7 @@ export class RecordStore {
     if (slot.record === undefined && slot.providers.size === 0) this.#slots.delete(name)
   }
 
-  #count(item: Checked | undefined, times: 1 | -1): void {
+  #count(item: VerifiedItem | undefined, times: 1 | -1): void {
     if (item === undefined) return
     this.#records += times
     this.#bytes += times * item.bytes.length

@@ -1,88 +1,99 @@
-// Requests that wait for an answer: the paths of our own lookups, and requests of neighbours that this node forwarded. The table knows
-// where each answer goes. So requests contain no sender, and answers no route.
+// Tracks the requests that are awaiting an answer, both those of our own lookups and those forwarded for neighbours. Because
+// this table knows where each answer has to go, requests need no sender address and answers need no route.
 
-import { MESH_CARRIED_MAX, MESH_CARRIED_OF_NEIGHBOUR_MAX } from './limits.ts'
-import type { Answer, Ask } from './messages.ts'
+import { BoundedMap } from '../../core/base/bounded-map.ts'
+import type { Answer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
+/**
+ * Most forwarded requests that may await an answer; further ones are refused as `busy`. Each takes 100 bytes, plus the record
+ * if it is a store.
+ */
+const MESH_FORWARDED_MAX = 512
+/** Most forwarded requests from a single neighbour that may await an answer. */
+const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
+
 export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
 
-/** A path of a lookup that this node started. One of the two methods is called, once, unless the lookup ends first. */
+/** One path of a lookup that this node started. Exactly one of the two methods is called, unless the lookup ends first. */
 export interface OwnPath {
-  /** Neighbours at which paths of this lookup began. */
+  /** Neighbours that have already been the first hop of a path in this lookup. */
   readonly used: Set<Neighbour>
   answered(answer: PathAnswer, from: RoutingEntry): void
-  /** The path ended without an answer. Called at once if no neighbour was left to begin at. */
+  /** The path ended without an answer. This is called synchronously if no unused neighbour was left. */
   ended(): void
 }
 
 export interface ForwardedRequest {
-  /** The request as it was received. The router creates the same for our own paths. */
-  readonly ask: Ask
+  /** The request as it was received, or as it was built for one of our own paths. */
+  readonly ask: MeshRequest
   readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
   readonly deadlineMs: number
   readonly tried: Neighbour[]
-  /** How often it was sent another way, because a neighbour was silent, sent a forged record, or found nothing. */
-  deviated: number
+  /** How often the request was rerouted because a neighbour did not answer, sent a forged record, or found nothing. */
+  reroutes: number
   /** 1 if this node stored the record itself. */
   copies: 0 | 1
-  /** Neighbours that may still answer. */
-  flying: number
-  /** Answers that are being verified. */
+  /** Number of neighbours that may still answer. */
+  inFlight: number
+  /** Number of answers that are being verified. */
   checking: number
   over: boolean
 }
 
 interface Sent {
-  readonly carry: ForwardedRequest
+  readonly request: ForwardedRequest
   readonly to: RoutingEntry
   /** When to try another neighbour as well. Undefined if that has happened, or is not allowed. */
   moreAtMs: number | undefined
 }
 
-/** `more`: the neighbour is silent, so another one is tried as well. `over`: the deadline has passed. */
+/** `more` means that the neighbour is slow and another should be tried too. `over` means that the deadline has passed. */
 export interface RequestTimer {
   readonly kind: 'more' | 'over'
-  readonly carry: ForwardedRequest
+  readonly request: ForwardedRequest
   readonly to: RoutingEntry
 }
 
-/** Ended requests whose tokens are remembered. A late answer to them is not a fault. */
+/** Number of finished requests whose tokens are remembered, so that a late answer is not counted as a fault. */
 const LATE_MAX = 256
 
 export class RequestTable {
   readonly #sent = new Map<number, Sent>()
-  readonly #late = new Map<number, Neighbour>()
-  /** At or before the earliest time at which a request is due. */
+  readonly #late = new BoundedMap<number, Neighbour>(LATE_MAX)
+  /** A lower bound on the time at which the next timer is due. */
   #dueAtMs: number | undefined
 
   get wakeAtMs(): number | undefined {
     return this.#dueAtMs
   }
 
-  mayCarry(entry: RoutingEntry): boolean {
-    return this.#sent.size < MESH_CARRIED_MAX && entry.carried < MESH_CARRIED_OF_NEIGHBOUR_MAX
+  canForward(entry: RoutingEntry): boolean {
+    return this.#sent.size < MESH_FORWARDED_MAX && entry.forwarded < MESH_FORWARDED_PER_NEIGHBOUR_MAX
   }
 
   isFree(token: number): boolean {
     return !this.#sent.has(token) && !this.#late.has(token)
   }
 
-  wait(token: number, carry: ForwardedRequest, to: RoutingEntry, moreAtMs: number | undefined): void {
-    const sent = { carry, to, moreAtMs }
+  wait(token: number, request: ForwardedRequest, to: RoutingEntry, moreAtMs: number | undefined): void {
+    const sent = { request, to, moreAtMs }
     this.#sent.set(token, sent)
-    if ('entry' in carry.for && carry.flying === 0) carry.for.entry.carried++
-    carry.flying++
+    if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded++
+    request.inFlight++
     this.#isDue(sent)
   }
 
-  /** Returns the request that this neighbour answers, or `late` if it has ended. Undefined if the neighbour did not get such a request. */
+  /**
+   * Removes and returns the request that a neighbour is answering. Returns `late` if the request has already finished, and
+   * undefined if it was never sent to that neighbour.
+   */
   take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | undefined {
     const sent = this.#sent.get(token)
     if (sent?.to.neighbour === neighbour) {
-      this.#ends(token, sent)
-      return sent.carry
+      this.#end(token, sent)
+      return sent.request
     }
     if (this.#late.get(token) !== neighbour) return undefined
     this.#late.delete(token)
@@ -90,12 +101,12 @@ export class RequestTable {
   }
 
   /** Ends requests whose answers are no longer needed. */
-  forget(isMeant: (carry: ForwardedRequest) => boolean): void {
+  forget(isMeant: (request: ForwardedRequest) => boolean): void {
     for (const [token, sent] of this.#sent) {
-      if (!isMeant(sent.carry)) continue
-      sent.carry.over = true
-      this.#ends(token, sent)
-      this.#remembers(token, sent.to.neighbour)
+      if (!isMeant(sent.request)) continue
+      sent.request.over = true
+      this.#end(token, sent)
+      this.#late.set(token, sent.to.neighbour)
     }
   }
 
@@ -104,8 +115,8 @@ export class RequestTable {
     const taken: ForwardedRequest[] = []
     for (const [token, sent] of this.#sent) {
       if (sent.to.neighbour !== neighbour) continue
-      this.#ends(token, sent)
-      taken.push(sent.carry)
+      this.#end(token, sent)
+      taken.push(sent.request)
     }
     return taken
   }
@@ -115,38 +126,31 @@ export class RequestTable {
     if (this.#dueAtMs === undefined || this.#dueAtMs > nowMs) return due
     this.#dueAtMs = undefined
     for (const [token, sent] of this.#sent) {
-      const { carry, to } = sent
-      if (carry.deadlineMs <= nowMs) {
-        this.#ends(token, sent)
-        this.#remembers(token, to.neighbour)
-        due.push({ kind: 'over', carry, to })
+      const { request, to } = sent
+      if (request.deadlineMs <= nowMs) {
+        this.#end(token, sent)
+        this.#late.set(token, to.neighbour)
+        due.push({ kind: 'over', request, to })
         continue
       }
       if (sent.moreAtMs !== undefined && sent.moreAtMs <= nowMs) {
         sent.moreAtMs = undefined
-        due.push({ kind: 'more', carry, to })
+        due.push({ kind: 'more', request, to })
       }
       this.#isDue(sent)
     }
     return due
   }
 
-  #isDue({ carry, moreAtMs }: Sent): void {
-    const atMs = Math.min(carry.deadlineMs, moreAtMs ?? carry.deadlineMs)
+  #isDue({ request, moreAtMs }: Sent): void {
+    const atMs = Math.min(request.deadlineMs, moreAtMs ?? request.deadlineMs)
     if (this.#dueAtMs === undefined || atMs < this.#dueAtMs) this.#dueAtMs = atMs
   }
 
-  #remembers(token: number, neighbour: Neighbour): void {
-    this.#late.set(token, neighbour)
-    if (this.#late.size <= LATE_MAX) return
-    const [oldest] = this.#late.keys()
-    this.#late.delete(oldest as number)
-  }
-
-  #ends(token: number, { carry }: Sent): void {
+  #end(token: number, { request }: Sent): void {
     this.#sent.delete(token)
-    carry.flying--
-    if ('entry' in carry.for && carry.flying === 0) carry.for.entry.carried--
+    request.inFlight--
+    if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded--
     if (this.#sent.size === 0) this.#dueAtMs = undefined
   }
 }

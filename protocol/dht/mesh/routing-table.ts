@@ -1,24 +1,40 @@
-// The routing table: linked neighbours, in buckets by the number of first bits that their node ids share with ours. It contains no other
-// nodes, because a node can send only to its neighbours. A full bucket keeps its neighbours, as in Kademlia: nodes that were online for
-// long usually stay online.
+// The routing table groups neighbours into buckets by the number of leading bits that their node ids share with ours. It holds
+// only linked peers, because a node cannot send to anyone else. As in Kademlia, a full bucket prefers its existing members,
+// since nodes that have been online for a long time tend to stay online.
 
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
-import { compareDistance, sharedBits } from '../shard-name.ts'
-import { byDistance, type NodeId } from './distance.ts'
-import {
-  MESH_ASKS_BURST,
-  MESH_ASKS_PER_SECOND,
-  MESH_BUCKET_MAX,
-  MESH_BYTES_BURST,
-  MESH_BYTES_PER_SECOND,
-  MESH_MESSAGES_BURST,
-  MESH_MESSAGES_PER_SECOND,
-  MESH_NEAREST_WANTED,
-  MESH_NEIGHBOURS_MAX,
-} from './limits.ts'
-import type { Neighbour } from './types.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
+import { compareDistance, sharedBits } from '../key-space.ts'
+import { MESH_NEAREST_WANTED } from './limits.ts'
+import { byDistance, type Neighbour, type NodeId } from './types.ts'
 
-const ASKS: Rate = { perSecond: MESH_ASKS_PER_SECOND, burst: MESH_ASKS_BURST }
+/**
+ * Neighbours per bucket (Kademlia's k). When a bucket is full, its least recently seen neighbour is pinged, and replaced if it
+ * does not answer.
+ */
+export const MESH_BUCKET_MAX = 20
+/**
+ * Most neighbours in total; further links are reported as `spare`. Browsers have fewer links than this, so only servers reach
+ * it.
+ */
+export const MESH_NEIGHBOURS_MAX = 64
+/**
+ * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends one or two to each node on
+ * its way.
+ */
+const MESH_REQUESTS_PER_SECOND = 20
+export const MESH_REQUESTS_BURST = 200
+/**
+ * Rate limit for all messages from one neighbour, including answers and pings. Excess messages are dropped without being
+ * parsed.
+ */
+const MESH_MESSAGES_PER_SECOND = 100
+const MESH_MESSAGES_BURST = 1_000
+/** Bandwidth limit for one neighbour, with a burst large enough for many 64 KiB records. */
+const MESH_BYTES_PER_SECOND = 128 * KIB
+const MESH_BYTES_BURST = 2 * MIB
+
+const REQUESTS: Rate = { perSecond: MESH_REQUESTS_PER_SECOND, burst: MESH_REQUESTS_BURST }
 const MESSAGES: Rate = { perSecond: MESH_MESSAGES_PER_SECOND, burst: MESH_MESSAGES_BURST }
 const BYTES: Rate = { perSecond: MESH_BYTES_PER_SECOND, burst: MESH_BYTES_BURST }
 
@@ -30,15 +46,15 @@ export interface RoutingEntry {
   readonly neighbour: Neighbour
   readonly node: NodeId
   readonly bucket: number
-  heardAtMs: number
+  lastSeenAtMs: number
   roundTripMs: number | undefined
   /** True if the neighbour did not answer a ping, and has sent nothing since. */
   silent: boolean
-  /** Unanswered requests and invalid messages. Each good answer subtracts one. */
+  /** Counts unanswered requests and invalid messages. Each valid answer cancels one fault. */
   faults: number
-  /** Requests from this neighbour that wait for an answer. */
-  carried: number
-  asksUntilMs: number
+  /** Number of this neighbour's requests that we have forwarded and that await an answer. */
+  forwarded: number
+  requestsUntilMs: number
   messagesUntilMs: number
   bytesUntilMs: number
 }
@@ -64,25 +80,28 @@ export class RoutingTable {
     return this.#entries.get(neighbour)
   }
 
-  /** `full`: the neighbour was not added. It can replace `oldest`, if that one does not answer a ping. */
+  /**
+   * Adds a neighbour. If the result is `full`, the neighbour was not added, but may replace `oldest` if that fails to answer a
+   * ping.
+   */
   add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
     const bucket = sharedBits(this.#self, node)
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) return { kind: 'full', oldest: undefined }
     if ((this.#inBucket[bucket] ?? 0) >= MESH_BUCKET_MAX) {
       const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
-      return { kind: 'full', oldest: others.reduce((a, b) => (b.heardAtMs < a.heardAtMs ? b : a)) }
+      return { kind: 'full', oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)) }
     }
     this.#count(bucket, 1)
     this.#entries.set(neighbour, {
       neighbour,
       node,
       bucket,
-      heardAtMs: nowMs,
+      lastSeenAtMs: nowMs,
       roundTripMs,
       silent: false,
       faults: 0,
-      carried: 0,
-      asksUntilMs: FULL,
+      forwarded: 0,
+      requestsUntilMs: FULL,
       messagesUntilMs: FULL,
       bytesUntilMs: FULL,
     })
@@ -97,22 +116,22 @@ export class RoutingTable {
   }
 
   /** Charges a message to the neighbour's rate limits. Returns false if it exceeds them. */
-  hears(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
+  admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
     const messages = take(entry.messagesUntilMs, MESSAGES, 1, nowMs)
     if (!messages.ok) return false
     const size = take(entry.bytesUntilMs, BYTES, bytes, nowMs)
     if (!size.ok) return false
     entry.messagesUntilMs = messages.paidUntilMs
     entry.bytesUntilMs = size.paidUntilMs
-    entry.heardAtMs = nowMs
+    entry.lastSeenAtMs = nowMs
     entry.silent = false
     return true
   }
 
   /** Charges a request to the neighbour's rate limit. Returns false if it exceeds the limit. */
-  mayAsk(entry: RoutingEntry, nowMs: number): boolean {
-    const asks = take(entry.asksUntilMs, ASKS, 1, nowMs)
-    if (asks.ok) entry.asksUntilMs = asks.paidUntilMs
+  admitRequest(entry: RoutingEntry, nowMs: number): boolean {
+    const asks = take(entry.requestsUntilMs, REQUESTS, 1, nowMs)
+    if (asks.ok) entry.requestsUntilMs = asks.paidUntilMs
     return asks.ok
   }
 
@@ -129,9 +148,9 @@ export class RoutingTable {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
       if (isExcluded(entry)) continue
-      const shunned = isShunned(entry)
-      if (best !== undefined && shunned !== isShunned(best)) {
-        if (!shunned) best = entry
+      const suspect = isSuspect(entry)
+      if (best !== undefined && suspect !== isSuspect(best)) {
+        if (!suspect) best = entry
       } else if (best === undefined || compareDistance(entry.node, best.node, key) < 0) best = entry
     }
     return best
@@ -143,7 +162,7 @@ export class RoutingTable {
     return count
   }
 
-  /** Returns the nearest node ids. They can include our own, because the node that started the lookup may not know it. */
+  /** Returns the node ids closest to the key. Our own id is included, because the originator of the lookup may not know it. */
   nodesNear(key: Uint8Array, limit: number): NodeId[] {
     const nodes = [this.#self, ...[...this.#entries.values()].map(({ node }) => node)]
     return nodes.sort(byDistance(key)).slice(0, limit)
@@ -171,6 +190,6 @@ export class RoutingTable {
   }
 }
 
-function isShunned(entry: RoutingEntry): boolean {
+function isSuspect(entry: RoutingEntry): boolean {
   return entry.silent || entry.faults >= FAULTS_MANY
 }

@@ -1,34 +1,49 @@
-// Inputs and effects of the mesh machine.
+// The types of the mesh machine: its configuration, inputs and effects.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import type { DateOf, Machine, Random } from '../../core/base/machine-interface.ts'
+import { compareDistance } from '../key-space.ts'
 import type { Key } from '../types.ts'
-import type { NodeId } from './distance.ts'
 
-/** `unverified`: the record is invalid, or belongs to another key. */
+// ---- node ids and their XOR distance, as in Kademlia
+
+export const NODE_BYTES = 32
+
+/** SHA-256 over a PeerId and its proof of work. The host verifies it before it links the neighbour. */
+export type NodeId = Uint8Array
+
+/** Returns a comparator that sorts the nodes closest to the key first. */
+export function byDistance(key: Uint8Array): (a: NodeId, b: NodeId) => number {
+  return (a, b) => compareDistance(a, b, key)
+}
+
+/** `unverified` means that a record is invalid or belongs to a different key. */
 export type MeshDrop = DropReason | 'unverified'
 
-/** The host's number for a link to a neighbour. A number is never used again. */
+/** The number that the host assigns to a neighbour's link. Numbers are never reused. */
 export type Neighbour = number
 
 export interface MeshConfig {
   readonly self: NodeId
-  /** Creates the ids of lookups. An attacker that can guess an id can make other nodes refuse the lookup. */
+  /**
+   * Generates lookup ids. It must be unpredictable, because an attacker who guesses an id can make other nodes refuse that
+   * lookup.
+   */
   readonly random: Random
-  /** Records expire by the date. */
+  /** Converts the machine's time to a date, which is used to expire records. */
   readonly dateOf?: DateOf
-  /** Paths with which a lookup begins, and its maximum. The defaults are MESH_PATHS and MESH_PATHS_MAX. */
+  /** Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX. */
   readonly paths?: number
   readonly pathsMax?: number
 }
 
 /** A verified record or provided key. */
-export interface Checked {
+export interface VerifiedItem {
   readonly bytes: Uint8Array
   readonly expiresAtMs: number
-  /** True for values. Their key is their hash, so there is no other version. */
+  /** True for values, which are immutable because their key is their hash. */
   readonly final: boolean
-  /** The higher sequence wins. If they are equal, the greater digest wins. Final records use neither of them. */
+  /** The higher sequence number wins, and the greater digest breaks ties. Neither matters for immutable records. */
   readonly sequence: bigint
   readonly digest: Uint8Array
   /** The PeerId of the provider, for a provided key. */
@@ -48,7 +63,7 @@ export type MeshInput =
     }
   | { readonly kind: 'unlinked'; readonly neighbour: Neighbour }
   | { readonly kind: 'message'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /** The host numbers its lookups. `thorough`: nodes ask further neighbours after an empty answer. */
+  /** The host chooses the lookup's number. With `thorough`, nodes try further neighbours after an empty answer. */
   | {
       readonly kind: 'find'
       readonly lookup: number
@@ -60,44 +75,49 @@ export type MeshInput =
   | {
       readonly kind: 'put'
       readonly lookup: number
-      readonly given: PublicationKind
+      readonly itemKind: PublicationKind
       readonly key: Key
-      readonly item: Checked
+      readonly item: VerifiedItem
     }
   | { readonly kind: 'cancel'; readonly lookup: number }
-  /** Stores the item again and again until `retract`, or until it expires. Causes no `found` or `done`. */
-  | { readonly kind: 'publish'; readonly given: PublicationKind; readonly key: Key; readonly item: Checked }
+  /** Republishes the item periodically until it expires or is retracted. This produces no `found` or `done` effects. */
+  | {
+      readonly kind: 'publish'
+      readonly itemKind: PublicationKind
+      readonly key: Key
+      readonly item: VerifiedItem
+    }
   | { readonly kind: 'retract'; readonly key: Key }
-  | { readonly kind: 'verified'; readonly task: number; readonly item: Checked | undefined }
+  | { readonly kind: 'verified'; readonly task: number; readonly item: VerifiedItem | undefined }
   | { readonly kind: 'wake' }
 
 export type MeshEffect =
   | { readonly kind: 'send'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /** The host must answer with `verified` once, also if the item is invalid. */
+  /** The host must reply with exactly one `verified` input, even if the item is invalid. */
   | {
       readonly kind: 'verify'
       readonly task: number
-      readonly given: PublicationKind
+      readonly itemKind: PublicationKind
       readonly key: Key
       readonly bytes: Uint8Array
     }
-  /** A record or provider of a lookup. Further records follow only if they are newer. */
-  | { readonly kind: 'found'; readonly lookup: number; readonly item: Checked }
+  /** A lookup found a record or a provider. Further records are reported only if they are newer. */
+  | { readonly kind: 'found'; readonly lookup: number; readonly item: VerifiedItem }
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
-  /** The mesh needs links to nodes in these buckets. `nearest`: it also needs links to the nearest nodes. */
+  /** The mesh needs links to nodes in these buckets. If `nearest` is true, it also needs more links to its closest nodes. */
   | { readonly kind: 'wanted'; readonly buckets: readonly number[]; readonly nearest: boolean }
   /** The mesh does not need this link, because the bucket is full or the neighbour does not answer. */
   | { readonly kind: 'spare'; readonly neighbour: Neighbour }
   | { readonly kind: 'drop'; readonly reason: MeshDrop; readonly neighbour: Neighbour }
 
 export interface LookupResult {
-  /** For a value, the best record, if any. For providers, all of them. */
-  readonly items: readonly Checked[]
+  /** The best record, if a value lookup found any, or all the providers that a provider lookup found. */
+  readonly items: readonly VerifiedItem[]
   /** The nearest nodes that the paths reported, nearest first. Their ids are not verified. */
   readonly nodes: readonly NodeId[]
   /** Copies that other nodes reported after a store. */
   readonly copies: number
-  /** Links of the path with the first result. Without a result, links of the longest path. */
+  /** Length of the first path that returned a result, or of the longest path if none did. */
   readonly hops: number
   readonly paths: number
 }

@@ -1,13 +1,13 @@
-// Decides which of two records with the same key wins. All callers get the same winner, in
-// whatever order the records arrive. A shard also recognizes refreshed records (shard/row-precedence.ts).
+// Decides which of two records with the same key wins. The result does not depend on the order in which the records arrive, so
+// all replicas converge. Shards additionally detect records that were merely refreshed (see shard/request-handler.ts).
 
+import { compareBytes } from '../key-space.ts'
 import type { StoredRecord } from '../types.ts'
-import { compareBytes } from './provider-list.ts'
 
 /**
- * Returns a positive number if `a` wins, a negative one if `b` wins, and 0 if they are equal. The higher sequence wins. For the same
- * sequence the greater digest wins, which is random. So an owner takes the next sequence to change or extend a record. Values with the same
- * key have the same bytes, so they are equal.
+ * Returns a positive number if `a` wins, a negative number if `b` wins, and 0 if they are equal. The higher sequence number
+ * wins, and ties are broken by digest. The outcome of a tie is effectively random, so an owner must increment the sequence
+ * number to change a record. Two values with the same key are always equal.
  */
 export function compareRecords(a: StoredRecord, b: StoredRecord): number {
   if (a.kind === 'value' || b.kind === 'value') return Number(a.kind === 'value') - Number(b.kind === 'value')

@@ -1,6 +1,10 @@
-// Parses records of any kind by their first byte. Only the layout is checked here. protocol/dht/crypto/ checks the rest.
+// The formats of values and IPNS records, and a parser that recognizes any kind of record by its first byte. Only the layout
+// is checked here; digests, signatures and lifetimes are verified in protocol/dht/crypto/.
 
-import { IPNS_RECORD_BYTES_MAX, IPNS_TAG, type ReadIpns, readIpns } from './ipns.ts'
+import * as t from '../../core/base/codec.ts'
+import { DHT_IPNS_BYTES_MAX, DHT_VALUE_BYTES_MAX } from '../limits.ts'
+import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
+import { checkArgument, isTtl } from './layout.ts'
 import {
   type ReadSigned,
   readSigned,
@@ -9,11 +13,84 @@ import {
   SIGNED_RECORD_BYTES_MAX,
   SIGNED_TAG,
 } from './signed-record.ts'
-import { type ReadValue, readValue, VALUE_RECORD_BYTES_MAX, VALUE_TAG } from './value.ts'
+
+const DHT_IPNS_NAME_BYTES_MAX = 64
+
+// ---- values
+//
+// A value is stored under its own digest. Its header is unsigned, so whoever stores the value chooses the TTL.
+//
+//   1 tag (1) ‖ 1 hash code ‖ 4 TTL in seconds ‖ bytes
+
+export const VALUE_TAG = 1
+export const VALUE_HEAD_BYTES = 6
+export const VALUE_RECORD_BYTES_MAX = VALUE_HEAD_BYTES + DHT_VALUE_BYTES_MAX
+
+export interface ReadValue {
+  readonly kind: 'value'
+  readonly code: HashCode
+  readonly ttlSeconds: number
+  readonly value: Uint8Array
+}
+
+const VALUE = t.prefixed(
+  VALUE_TAG,
+  t.record({
+    code: t.checked(t.u8, (code) => code === SHA2_256 || code === BLAKE3) as t.Codec<HashCode>,
+    ttlSeconds: t.u32,
+    value: t.checked(t.rest, ({ length }) => length <= DHT_VALUE_BYTES_MAX),
+  }),
+)
+
+export function readValue(bytes: Uint8Array): ReadValue | undefined {
+  const fields = t.tryDecode(VALUE, bytes)
+  return fields && { kind: 'value', ...fields }
+}
+
+export function encodeValue({ code, ttlSeconds, value }: Omit<ReadValue, 'kind'>): Uint8Array<ArrayBuffer> {
+  checkArgument(isTtl(ttlSeconds), 'the TTL must be a whole number of seconds')
+  checkArgument(value.length <= DHT_VALUE_BYTES_MAX, `a value must not exceed ${DHT_VALUE_BYTES_MAX} bytes`)
+  return t.encode(VALUE, { code, ttlSeconds, value }, VALUE_HEAD_BYTES + value.length)
+}
+
+// ---- IPNS records
+//
+// The record itself is in libp2p's format and is not parsed here. Its name is stored with it, because the name is often the
+// only place that holds the public key.
+//
+//   1 tag (3) ‖ 1 length ‖ the name's multihash ‖ record
+
+const IPNS_TAG = 3
+export const IPNS_RECORD_BYTES_MAX = 2 + DHT_IPNS_NAME_BYTES_MAX + DHT_IPNS_BYTES_MAX
+
+interface ReadIpns {
+  readonly kind: 'ipns'
+  /** The multihash of the name. */
+  readonly name: Uint8Array
+  readonly record: Uint8Array
+}
+
+const isName = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_NAME_BYTES_MAX
+const isRecord = ({ length }: Uint8Array) => length > 0 && length <= DHT_IPNS_BYTES_MAX
+const IPNS = t.prefixed(
+  IPNS_TAG,
+  t.record({ name: t.checked(t.sized(t.rest, t.u8), isName), record: t.checked(t.rest, isRecord) }),
+)
+
+export function readIpns(bytes: Uint8Array): ReadIpns | undefined {
+  const fields = t.tryDecode(IPNS, bytes)
+  return fields && { kind: 'ipns', ...fields }
+}
+
+export function encodeIpns({ name, record }: Omit<ReadIpns, 'kind'>): Uint8Array<ArrayBuffer> {
+  checkArgument(isName(name), `the name's multihash must be 1 to ${DHT_IPNS_NAME_BYTES_MAX} bytes`)
+  checkArgument(isRecord(record), `an IPNS record must be 1 to ${DHT_IPNS_BYTES_MAX} bytes`)
+  return t.encode(IPNS, { name, record }, 2 + name.length + record.length)
+}
 
 export type ReadRecord = ReadValue | ReadSigned | ReadIpns
 
-/** The largest record of any kind. It limits how much is read before the kind is known. */
+/** The size of the largest record of any kind, which limits how much is read before the kind is known. */
 export const RECORD_BYTES_MAX = VALUE_RECORD_BYTES_MAX
 
 /** Returns the largest size of a record that begins with these bytes, or 0 if no record begins with them. */

@@ -1,9 +1,8 @@
 // Settings of the DHT's shards, with their defaults.
 
 import type { Rate } from '../../core/base/token-bucket.ts'
-import { KIB } from '../../core/base/units.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
 import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
-import * as limits from './limits.ts'
 
 export interface ShardConfig {
   readonly splitRecords: number
@@ -16,43 +15,42 @@ export interface ShardConfig {
 }
 
 export const SHARD_SETTINGS = {
-  DHT_SPLIT_RECORDS: integer('rows in one shard of the DHT. Above: it splits', {
-    default: limits.SHARD_SPLIT_RECORDS,
+  // Each split threshold is about a quarter of what one Durable Object can handle under poor conditions.
+  DHT_SPLIT_RECORDS: integer('Number of rows at which a DHT shard splits', {
+    default: 500_000,
     min: 16,
     max: 10_000_000,
   }),
-  // A Durable Object stores ten billion bytes.
-  DHT_SPLIT_BYTES: integer('bytes in one shard. Above: it splits', {
-    default: limits.SHARD_SPLIT_BYTES,
+  // A Durable Object can store at most 10 GB.
+  DHT_SPLIT_BYTES: integer('Size in bytes at which a DHT shard splits', {
+    default: 2_000_000_000,
     min: 64 * KIB,
     max: 8_000_000_000,
   }),
-  DHT_SPLIT_PER_SECOND: integer('requests per second to one shard, over a minute. Above: it splits', {
-    default: limits.SHARD_SPLIT_PER_SECOND,
+  DHT_SPLIT_PER_SECOND: integer('Requests per second, averaged over a minute, at which a DHT shard splits', {
+    default: 300,
     min: 1,
     max: 1_000_000,
   }),
+  // The default is what a Durable Object can sustain while it also writes.
   DHT_REQUESTS_PER_SECOND: integer(
-    'requests per second that a shard answers, with a burst of two seconds. Above: `busy`',
-    {
-      default: limits.SHARD_REQUESTS_PER_SECOND,
-      min: 1,
-      max: 1_000_000,
-    },
+    'Rate limit of a DHT shard, with a two-second burst. Excess requests get `busy`',
+    { default: 1_000, min: 1, max: 1_000_000 },
   ),
-  DHT_PEER_RECORDS: integer('records of one peer in one shard. Above: `over-quota`', {
-    default: limits.SHARD_PEER_RECORDS,
-    min: 1,
-    max: 10_000_000,
-  }),
-  DHT_PEER_BYTES: integer('bytes of one peer in one shard. Above: `over-quota`', {
-    default: limits.SHARD_PEER_BYTES,
+  // The default quota holds sixteen full provider lists, or 256 values of 64 KiB.
+  DHT_PEER_RECORDS: integer(
+    'Most records that a peer may store in one shard. Further writes get `over-quota`',
+    { default: 16_384, min: 1, max: 10_000_000 },
+  ),
+  DHT_PEER_BYTES: integer('Most bytes that a peer may store in one shard. Further writes get `over-quota`', {
+    default: 16 * MIB,
     min: 8 * KIB,
     max: 2 ** 32,
   }),
+  // With sixteen shards, the default leaves room for several hundred peers in a school behind one address.
   DHT_ADDRESS_RECORDS: integer(
-    'announcements from one address in one shard, and as many IPNS records. Above: `over-quota`',
-    { default: limits.SHARD_ADDRESS_RECORDS, min: 1, max: 10_000_000 },
+    'Most announcements, and separately IPNS records, from one IP address in one shard',
+    { default: 64, min: 1, max: 10_000_000 },
   ),
 }
 
@@ -62,12 +60,12 @@ export type ShardSettings = Given<typeof SHARD_SETTINGS>
 export function shardConfig(given: ShardSettings): ShardConfig {
   const settings = readSettings(SHARD_SETTINGS, given)
   const { DHT_REQUESTS_PER_SECOND: perSecond } = settings
-  const burst = perSecond * (limits.SHARD_REQUESTS_BURST / limits.SHARD_REQUESTS_PER_SECOND)
+
   return {
     splitRecords: settings.DHT_SPLIT_RECORDS,
     splitBytes: settings.DHT_SPLIT_BYTES,
     splitPerSecond: settings.DHT_SPLIT_PER_SECOND,
-    requests: { perSecond, burst },
+    requests: { perSecond, burst: 2 * perSecond },
     peerRecords: settings.DHT_PEER_RECORDS,
     peerBytes: settings.DHT_PEER_BYTES,
     addressRecords: settings.DHT_ADDRESS_RECORDS,

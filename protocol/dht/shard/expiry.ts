@@ -1,16 +1,21 @@
-// Deletes ended rows in sweeps, one page at a time. There is no index of end times, because it would double the
-// rows to write. Reading all rows from time to time costs a hundredth of that.
+// Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry time would double the
+// number of rows written, whereas reading all rows now and then costs a hundredth as much.
 
+import { NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'
-import { SHARD_SWEEP_REST_MS, SHARD_SWEEP_ROWS } from './limits.ts'
 import { Quota } from './quota.ts'
 import type { ShardStore, SweepCursor } from './types.ts'
+
+/** Rows per page of a sweep. A page takes a few milliseconds, during which the shard answers no requests. */
+const SHARD_SWEEP_ROWS = 1_000
+/** Minimum time between sweeps. Expired records are never served, so deleting them is not urgent. */
+export const SHARD_SWEEP_REST_MS = 900_000
 
 const START: SweepCursor = { table: 'records', after: undefined }
 
 export interface SweepResult {
   readonly gone: number
-  /** The number of remaining rows at the end of a sweep. Undefined before that. */
+  /** The number of rows that remain once the sweep is complete. Undefined until its last page. */
   readonly counted: number | undefined
 }
 
@@ -20,9 +25,12 @@ export class ExpirySweeper {
   /** The next page. Undefined between two sweeps. */
   #cursor: SweepCursor | undefined
   #counted = 0
-  #earliestEndMs = Number.POSITIVE_INFINITY
+  #earliestEndMs = NEVER
   #restUntilMs = 0
-  /** True until the first page. After a restart, an alarm of the previous run may ring for rows that this run does not know of. */
+  /**
+   * True until the first page has been swept. After a restart, an alarm set by the previous instance may fire for rows that
+   * this instance knows nothing about.
+   */
   #isFirst = true
 
   constructor(store: ShardStore, config: ShardConfig) {
@@ -48,16 +56,16 @@ export class ExpirySweeper {
     const cursor = this.#cursor ?? START
     if (cursor === START) {
       this.#counted = 0
-      this.#earliestEndMs = Number.POSITIVE_INFINITY
+      this.#earliestEndMs = NEVER
     }
     const swept = this.#store.atomically(() => {
       const page = this.#store.sweep(cursor, SHARD_SWEEP_ROWS, nowMs)
-      const books = new Quota(this.#store, this.#config)
+      const quota = new Quota(this.#store, this.#config)
       for (const { owner, bytes, head } of page.gone) {
-        books.note(owner, -1, -bytes)
-        if (head !== undefined) books.releaseHead(head, 1)
+        quota.note(owner, -1, -bytes)
+        if (head !== undefined) quota.releaseHead(head, 1)
       }
-      books.flush()
+      quota.flush()
       return page
     })
     this.#isFirst = false

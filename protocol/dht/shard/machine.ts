@@ -1,37 +1,139 @@
-// Makes the decisions of a shard: how it answers requests, when it splits, and when it asks its parent.
+// The state machine of a DHT shard, which holds the records whose keys start with its prefix.
+//
+// A shard that grows too large or too busy splits into two children. No data is copied: the parent keeps its rows until they
+// expire, redirects callers to its children, and answers the children's lookups for older records. Once the parent has no rows
+// left it is "drained", and the children stop asking it.
 //
 // Invariants
-// 1. A record that was answered with `stored` is found until it expires, in this shard or in its parent.
-// 2. An expired record is never served, even before it is deleted. No older record reappears in its place.
-// 3. A shard takes writes while its parent is split and it is not itself. The stored splits of both decide that.
-// 4. A split shard stores no new records. Requests that wait for its parent at the time of the split are answered
-//    with `moved`. So rows that a child has read from it stay valid.
-// 5. The state in memory follows the store. A write that failed has changed neither.
+// 1. A record that was acknowledged with `stored` can be found until it expires, either in this shard or in its parent.
+// 2. An expired record is never served, even before it is deleted, and no older record reappears in its place.
+// 3. A shard accepts writes only if its parent has split and it has not, according to the splits that both have stored.
+// 4. A shard that has split stores no new records, and answers requests that were still waiting for its parent with `moved`.
+//    Rows that a child has read from it therefore stay valid.
+// 5. The in-memory state mirrors the store. A failed write changes neither.
 
+import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
+import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { NEVER } from '../../core/base/units.ts'
+import { isRoot, parentOf, SHARD_BITS_MAX } from '../key-space.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { ProviderSelection } from '../provider-selection.ts'
-import { isRoot, parentOf } from '../shard-name.ts'
 import { movedTo } from '../shard-tree.ts'
 import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
+import { isWrite, refusal } from '../types.ts'
 import type { ShardConfig } from './config.ts'
 import { ExpirySweeper } from './expiry.ts'
-import {
-  SHARD_BITS_MAX,
-  SHARD_CALL_REQUESTS_MAX,
-  SHARD_HELD_MAX,
-  SHARD_RETRY_MS,
-  SHARD_ROUNDS_MAX,
-} from './limits.ts'
-import { Load } from './load.ts'
 import type { ShardGauges } from './monitor.ts'
 import { Quota } from './quota.ts'
 import { Findings, lookupText, View } from './record-view.ts'
-import { decide, refused } from './request-handler.ts'
-import { SplitNotifier } from './split-notifier.ts'
+import { decide } from './request-handler.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } from './types.ts'
 
-/** State of the parent. `unknown`: not asked yet. `split`: it may have rows. `drained`: it has none left, or there is no parent. */
+// ---- rate limit and load measurement
+
+/** The request rate is averaged over this period. Splits are permanent, so a short burst should not cause one. */
+const SHARD_RATE_MS = 60_000
+
+/**
+ * Number of provided keys that count as one request. Each key is a single row, which is cheap compared to the overhead of a
+ * request.
+ */
+const KEYS_OF_A_REQUEST = 32
+
+class Load {
+  readonly #rate: Rate
+  #paidUntilMs = FULL
+  #perSecond = 0
+  #atMs = Number.NEGATIVE_INFINITY
+
+  constructor(rate: Rate) {
+    this.#rate = rate
+  }
+
+  /**
+   * Charges the requests to the rate limit. Returns undefined if they are accepted, or else the delay in milliseconds before a
+   * retry.
+   */
+  refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
+    let cost = 0
+    for (const request of requests)
+      cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_OF_A_REQUEST : 1
+    const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
+    // Refused requests count towards the load too, because they show that the shard should split.
+    this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
+    this.#atMs = nowMs
+    if (!taken.ok) return taken.retryAfterMs
+    this.#paidUntilMs = taken.paidUntilMs
+    return undefined
+  }
+
+  /** Returns an exponentially weighted average of the request rate. Setting the clock back does not inflate it. */
+  perSecond(nowMs: number): number {
+    return this.#perSecond * Math.exp(Math.min(0, this.#atMs - nowMs) / SHARD_RATE_MS)
+  }
+}
+
+// ---- reporting splits to the parent, with retries until it confirms them
+
+/** Backoff for reporting a split to the parent. Until the report gets through, callers need one extra redirect. */
+const SHARD_SPLIT_REPORT_BASE_MS = 2_000
+const SHARD_SPLIT_REPORT_MAX_MS = 300_000
+
+class SplitNotifier {
+  readonly #unreported = new Set<string>()
+  #atMs = 0
+  #tries = 0
+
+  get atMs(): number {
+    return this.#unreported.size === 0 ? NEVER : this.#atMs
+  }
+
+  add(prefix: string): void {
+    this.#unreported.add(prefix)
+    this.#tries = 0
+    this.#atMs = 0
+  }
+
+  /** Returns the splits to report now, and schedules the next report. */
+  due(nowMs: number): string[] {
+    if (this.atMs > nowMs) return []
+    this.postpone(nowMs)
+    return [...this.#unreported]
+  }
+
+  acknowledged(prefixes: readonly string[]): void {
+    for (const prefix of prefixes) this.#unreported.delete(prefix)
+    this.#tries = 0
+  }
+
+  postpone(nowMs: number): void {
+    this.#atMs = nowMs + backoffMs(this.#tries++, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
+  }
+}
+
+/**
+ * Most requests in one call. Their answers total at most 16 MiB, half of the RPC size limit. Only our own code calls shards,
+ * so exceeding this throws a RangeError.
+ */
+export const SHARD_CALL_REQUESTS_MAX = 256
+/** Most requests that may wait for the parent shard, at a few KiB each. Further requests get `busy`. */
+export const SHARD_HELD_MAX = 1_024
+/**
+ * Most round trips to the parent for one call. A repeat is only needed if a record expired in the meantime, which can happen
+ * once.
+ */
+const SHARD_ROUNDS_MAX = 3
+/**
+ * The `retryAfterMs` of requests that fail because of the parent or the store, and of writes to a full shard that cannot
+ * split.
+ */
+export const SHARD_RETRY_MS = 250
+
+/**
+ * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have rows. `drained`: it has no
+ * rows left, or this is a root shard.
+ */
 type Parent = 'unknown' | 'split' | 'drained'
 
 interface Held<Origin, Child> {
@@ -61,7 +163,7 @@ export class ShardMachine<Origin, Child>
   readonly #config: ShardConfig
   readonly #selection: ProviderSelection
   readonly #load: Load
-  readonly #sweeping: ExpirySweeper
+  readonly #sweeper: ExpirySweeper
   readonly #notifier: SplitNotifier
   readonly #splits = new Set<string>()
   readonly #held = new Map<number, Held<Origin, Child>>()
@@ -69,7 +171,7 @@ export class ShardMachine<Origin, Child>
   #token = 0
   #parent: Parent
   #isDrained: boolean
-  #drainedAtMs = Number.POSITIVE_INFINITY
+  #drainedAtMs = NEVER
   #records: number
   /** True if the shard was written since its size was last checked. */
   #hasGrown = true
@@ -78,14 +180,14 @@ export class ShardMachine<Origin, Child>
   #isCounted = false
   #effects: ShardEffect<Origin, Child>[] = []
 
-  /** Throws if the store throws. */
+  /** Loads the shard's state from the store, and propagates the store's errors. */
   constructor(prefix: string, store: ShardStore, config: ShardConfig, random: Random) {
     this.#prefix = prefix
     this.#store = store
     this.#config = config
     this.#selection = new ProviderSelection(random)
     this.#load = new Load(config.requests)
-    this.#sweeping = new ExpirySweeper(store, config)
+    this.#sweeper = new ExpirySweeper(store, config)
     this.#notifier = new SplitNotifier()
     const state = store.state()
     this.#records = state.records
@@ -93,16 +195,16 @@ export class ShardMachine<Origin, Child>
     this.#writtenEvery = Math.max(1, Math.floor(config.splitRecords / 64))
     this.#parent = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
     this.#isDrained = state.isDrained
-    for (const { prefix: split, atMs, told } of store.splits()) {
+    for (const { prefix: split, atMs, reported } of store.splits()) {
       this.#splits.add(split)
       if (split === prefix) this.#drainedAtMs = atMs + DHT_TTL_MS_MAX.value
-      if (!told && !isRoot(prefix)) this.#notifier.add(split)
+      if (!reported && !isRoot(prefix)) this.#notifier.add(split)
     }
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeping.atMs, this.#notifier.atMs)
-    return atMs === Number.POSITIVE_INFINITY ? undefined : atMs
+    const atMs = Math.min(this.#sweeper.atMs, this.#notifier.atMs)
+    return atMs === NEVER ? undefined : atMs
   }
 
   get records(): number {
@@ -113,9 +215,10 @@ export class ShardMachine<Origin, Child>
     return this.#splits.has(this.#prefix)
   }
 
-  /** Returns numbers for monitoring. It reads the disk, and throws if the store throws. */
+  /** Returns the shard's gauges for monitoring. This reads from storage, and propagates the store's errors. */
   gauges(): ShardGauges {
-    // The stored number may be wrong by `#writtenEvery`, which is too much for a small shard. So its rows are counted once.
+    // The stored row count may be off by up to `#writtenEvery`, which is too imprecise for a small shard, so count its rows
+    // once.
     if (!this.#isCounted && this.#records < 8 * this.#writtenEvery) this.#records = this.#store.counted()
     this.#isCounted = true
     return { records: this.#records, bytes: this.#store.bytes, isSplit: this.isSplit }
@@ -142,7 +245,7 @@ export class ShardMachine<Origin, Child>
         break
       case 'childAsked': {
         const of = { kind: 'child', child: input.child, lookups: input.lookups } as const
-        this.#sit({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
+        this.#answerOrHold({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
         break
       }
       case 'parentAnswered':
@@ -151,14 +254,14 @@ export class ShardMachine<Origin, Child>
       case 'childSplit':
         this.#noteSplits(input.prefixes, nowMs)
         break
-      case 'parentTold':
-        this.#parentTold(input.prefixes, input.ok, nowMs)
+      case 'splitReported':
+        this.#splitReported(input.prefixes, input.ok, nowMs)
         break
       case 'wake':
         this.#sweep(nowMs)
         break
     }
-    this.#tell(nowMs)
+    this.#reportSplits(nowMs)
     return this.#effects
   }
 
@@ -174,18 +277,23 @@ export class ShardMachine<Origin, Child>
 
   #asked(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
     if (requests.length > SHARD_CALL_REQUESTS_MAX)
-      throw new RangeError(`a call has at most ${SHARD_CALL_REQUESTS_MAX} requests, not ${requests.length}`)
+      throw new RangeError(
+        `a call may contain at most ${SHARD_CALL_REQUESTS_MAX} requests, not ${requests.length}`,
+      )
     if (this.isSplit) return this.#answerAll(origin, requests, this.#moved())
     const retryAfterMs = this.#load.refuse(requests, nowMs)
     if (retryAfterMs === undefined) {
       const of = { kind: 'outside', origin, requests } as const
-      this.#sit({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
-    } else this.#answerAll(origin, requests, refused('busy', retryAfterMs))
+      this.#answerOrHold({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
+    } else this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
     this.#splitIfDue(nowMs)
   }
 
-  /** Answers if no data of the parent is missing. Otherwise asks the parent, and holds the requests. */
-  #sit(held: Held<Origin, Child>, nowMs: number): void {
+  /**
+   * Answers the requests if no data is needed from the parent. Otherwise queries the parent and holds the requests until it
+   * replies.
+   */
+  #answerOrHold(held: Held<Origin, Child>, nowMs: number): void {
     const { of } = held
     if (of.kind === 'outside' && this.isSplit) return this.#answerAll(of.origin, of.requests, this.#moved())
     if (of.kind === 'child' && this.#parent !== 'unknown' && !this.isSplit)
@@ -225,30 +333,34 @@ export class ShardMachine<Origin, Child>
       return void this.#effects.push({ kind: 'answerChild', to: of.child, answer })
     }
     const answers = this.#decide(of.requests, view, nowMs)
-    if (answers === undefined) this.#answerAll(of.origin, of.requests, refused('internal', SHARD_RETRY_MS))
+    if (answers === undefined) this.#answerAll(of.origin, of.requests, refusal('internal', SHARD_RETRY_MS))
     else this.#effects.push({ kind: 'answer', to: of.origin, answers })
   }
 
-  /** Decides the requests in order, in one transaction. Returns undefined if the store failed. Then nothing has changed. */
+  /**
+   * Executes the requests in order, in one transaction. Returns undefined if the store failed, in which case nothing has
+   * changed.
+   */
   #decide(requests: readonly ShardRequest[], view: View, nowMs: number): ShardAnswer[] | undefined {
-    const { prefix, store, config } = { prefix: this.#prefix, store: this.#store, config: this.#config }
-    const books = new Quota(store, config)
-    const isFull = this.#isAtTheBottom && this.#isTooBig
-    // Reads need no transaction, because nothing can interrupt them. A transaction costs more than a read.
-    const isWritten = requests.some(isWriting)
+    const [prefix, store] = [this.#prefix, this.#store]
+    const quota = new Quota(store, this.#config)
+    const isFull = this.#isAtMaxDepth && this.#isTooBig
+    // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would cost more than the read
+    // itself.
+    const isWritten = requests.some(isWrite)
     const together = isWritten ? <T>(work: () => T) => store.atomically(work) : <T>(work: () => T) => work()
     try {
       const answers = together(() => {
-        const context = { store, books, view, selection: this.#selection, prefix, isFull, nowMs }
+        const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
         const decided = requests.map((request) => decide(context, request))
-        books.flush()
-        this.#writeRecords(this.#records + books.records)
+        quota.flush()
+        this.#writeRecords(this.#records + quota.records)
         return decided
       })
-      this.#records += books.records
+      this.#records += quota.records
       this.#hasGrown ||= isWritten
       for (const answer of answers)
-        if (answer.kind === 'stored' && answer.isNew) this.#sweeping.noteEnd(answer.expiresAtMs, nowMs)
+        if (answer.kind === 'stored' && answer.isNew) this.#sweeper.noteEnd(answer.expiresAtMs, nowMs)
       return answers
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
@@ -260,9 +372,9 @@ export class ShardMachine<Origin, Child>
     this.#effects.push({ kind: 'answer', to, answers: requests.map(() => answer) })
   }
 
-  /** Refuses requests because the parent cannot be reached, or because too many wait for it. */
+  /** Refuses requests because the parent is unreachable, or because too many are already waiting for it. */
   #giveUp({ of }: Held<Origin, Child>): void {
-    if (of.kind === 'outside') this.#answerAll(of.origin, of.requests, refused('busy', SHARD_RETRY_MS))
+    if (of.kind === 'outside') this.#answerAll(of.origin, of.requests, refusal('busy', SHARD_RETRY_MS))
     else this.#effects.push({ kind: 'answerChild', to: of.child, answer: undefined })
   }
 
@@ -282,9 +394,9 @@ export class ShardMachine<Origin, Child>
     }
     if (this.#parent === 'unknown') this.#parent = 'split'
     held.findings.add(held.asked, answer.findings)
-    // Other requests that wait for the parent stay correct: a drained parent has no rows for them.
+    // This is safe for other requests that are still waiting, because a drained parent has no rows for them either.
     if (answer.isDrained && this.#parent === 'split') this.#parentIsDrained()
-    this.#sit(held, nowMs)
+    this.#answerOrHold(held, nowMs)
     this.#splitIfDue(nowMs)
   }
 
@@ -293,20 +405,20 @@ export class ShardMachine<Origin, Child>
     if (this.#store.exists) this.#change(() => this.#writeState(this.#records))
   }
 
-  #tell(nowMs: number): void {
+  #reportSplits(nowMs: number): void {
     const prefixes = this.#notifier.due(nowMs)
-    if (prefixes.length > 0) this.#effects.push({ kind: 'tellParent', parent: this.#parentPrefix, prefixes })
+    if (prefixes.length > 0) this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
   }
 
-  #parentTold(prefixes: readonly string[], ok: boolean, nowMs: number): void {
-    if (!ok) return this.#notifier.failed(nowMs)
+  #splitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
+    if (!ok) return this.#notifier.postpone(nowMs)
     this.#change(() =>
       this.#store.atomically(() => {
         for (const split of this.#store.splits())
-          if (prefixes.includes(split.prefix)) this.#store.putSplit({ ...split, told: true })
+          if (prefixes.includes(split.prefix)) this.#store.putSplit({ ...split, reported: true })
       }),
     )
-    this.#notifier.heard(prefixes)
+    this.#notifier.acknowledged(prefixes)
   }
 
   // ---- splits -----------------------------------------------------------------------------------------------
@@ -315,12 +427,12 @@ export class ShardMachine<Origin, Child>
     return this.#records > this.#config.splitRecords || this.#store.bytes > this.#config.splitBytes
   }
 
-  get #isAtTheBottom(): boolean {
+  get #isAtMaxDepth(): boolean {
     return this.#prefix.length >= SHARD_BITS_MAX
   }
 
   #splitIfDue(nowMs: number): void {
-    if (this.isSplit || this.#isAtTheBottom || this.#parent === 'unknown') return
+    if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') return
     // Reading the size costs as much as a `get`, so it is read only after writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
     this.#hasGrown = isTooBig
@@ -328,38 +440,41 @@ export class ShardMachine<Origin, Child>
       this.#change(() => this.#noteSplits([this.#prefix], nowMs))
   }
 
-  /** Stores a split of this shard or of one below it. Throws if the store throws. Then the child reports its split again. */
+  /**
+   * Records splits of this shard or its descendants. If the store throws, the error propagates and the child will report the
+   * split again.
+   */
   #noteSplits(prefixes: readonly string[], nowMs: number): void {
     const fresh = prefixes.filter((prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix))
     if (fresh.length === 0) return
-    const told = isRoot(this.#prefix)
+    const reported = isRoot(this.#prefix)
     this.#store.atomically(() => {
-      for (const prefix of fresh) this.#store.putSplit({ prefix, atMs: nowMs, told })
+      for (const prefix of fresh) this.#store.putSplit({ prefix, atMs: nowMs, reported })
       this.#writeState(this.#records)
     })
     for (const prefix of fresh) {
       this.#splits.add(prefix)
-      if (!told) this.#notifier.add(prefix)
+      if (!reported) this.#notifier.add(prefix)
       if (prefix !== this.#prefix) continue
       this.#drainedAtMs = nowMs + DHT_TTL_MS_MAX.value
-      // The running sweep may have missed rows that were written before the split. Start again, so that the next count is right.
-      this.#sweeping.restart(nowMs)
+      // A sweep in progress may have missed rows written before the split. Restart it, so that its row count is accurate.
+      this.#sweeper.restart(nowMs)
     }
   }
 
   // ---- sweeps -----------------------------------------------------------------------------------------------
 
   #sweep(nowMs: number): void {
-    if (!this.#store.exists || !this.#sweeping.isDue(nowMs)) return
+    if (!this.#store.exists || !this.#sweeper.isDue(nowMs)) return
     try {
-      const done = this.#sweeping.next(nowMs)
+      const done = this.#sweeper.next(nowMs)
       this.#records = Math.max(0, this.#records - done.gone)
       if (done.counted === undefined) return
       this.#records = done.counted
       if (this.isSplit && done.counted === 0) this.#isDrained = true
       this.#change(() => this.#writeState(this.#records))
     } catch (error) {
-      this.#sweeping.restart(nowMs)
+      this.#sweeper.restart(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })
     }
   }
@@ -373,7 +488,10 @@ export class ShardMachine<Origin, Child>
     this.#recordsWritten = records
   }
 
-  /** Stores the number of rows only after larger changes. Storing each change would double the cost of a `put`. */
+  /**
+   * Persists the row count only after it has changed substantially, because persisting every change would double the cost of a
+   * `put`.
+   */
   #writeRecords(records: number): void {
     if (Math.abs(records - this.#recordsWritten) >= this.#writtenEvery) this.#writeState(records)
   }
@@ -385,8 +503,4 @@ export class ShardMachine<Origin, Child>
       this.#effects.push({ kind: 'storeFailed', error })
     }
   }
-}
-
-function isWriting({ kind }: ShardRequest): boolean {
-  return kind === 'put' || kind === 'provide'
 }

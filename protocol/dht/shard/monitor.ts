@@ -1,17 +1,19 @@
-// The metrics of a shard: only numbers, never a key or its owner. A shard reports whenever its records change. Reads alone cause a report
-// only while the shard stays awake, so the counts of a shard that is read once and hibernates again are lost.
+// Collects a shard's metrics, which are plain counts and never include keys or owners. A shard reports whenever its number of
+// records changes. Reads alone trigger a report only if the shard stays awake long enough, so the counts are lost when a shard
+// serves one read and then hibernates.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'
+import { hasResult, isWrite } from '../types.ts'
 
-/** Reads alone are first reported when the shard has been awake for this long. */
+/** A shard that has only served reads sends its first report once it has been awake for this long. */
 export const READS_REPORTED_AFTER_MS = 10_000
 
 export interface ShardGauges {
   readonly records: number
-  /** Size on disk. 0: the shard was never written. */
+  /** Size on disk, or 0 if the shard has never been written to. */
   readonly bytes: number
-  /** New records go to the shards below it. It keeps the old ones until they expire. */
+  /** True if new records go to the shard's children. The shard keeps its existing records until they expire. */
   readonly isSplit: boolean
 }
 
@@ -23,7 +25,7 @@ export class ShardMonitor {
   #contents: Contents
   #counts: Metrics | undefined
 
-  /** `contents` is what the shard held when it woke, which it has reported before. */
+  /** `contents` is what the shard held when it woke up, which is assumed to have been reported already. */
   constructor(everyMs: number, { records, isSplit }: Contents, nowMs: number) {
     this.#everyMs = everyMs
     this.#contents = { records, isSplit }
@@ -31,18 +33,18 @@ export class ShardMonitor {
   }
 
   answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
-    for (const [at, { kind }] of requests.entries()) {
+    for (const [at, request] of requests.entries()) {
       const answer = answers[at]
-      // The shard that holds the key counts this request.
+      // A redirected request is counted by the shard that ends up handling it.
       if (answer === undefined || answer.kind === 'moved') continue
       this.#counts ??= {}
-      addMetric(this.#counts, kind === 'put' || kind === 'provide' ? 'dhtPuts' : 'dhtGets')
+      addMetric(this.#counts, isWrite(request) ? 'dhtPuts' : 'dhtGets')
       if (answer.kind === 'refused') addMetric(this.#counts, `dhtRefused ${answer.reason}`)
-      else if (hasFound(answer)) addMetric(this.#counts, 'dhtFound')
+      else if (hasResult(answer)) addMetric(this.#counts, 'dhtFound')
     }
   }
 
-  /** Returns true once for each report that becomes due. It is called after each event, so it only compares numbers. */
+  /** Returns true once each time a report becomes due. This runs after every event, so it has to stay cheap. */
   takeDue({ records, isSplit }: Contents, nowMs: number): boolean {
     const hasChanged = records !== this.#contents.records || isSplit !== this.#contents.isSplit
     if (!hasChanged && (this.#counts === undefined || nowMs < this.#countsDueAtMs)) return false
@@ -51,24 +53,14 @@ export class ShardMonitor {
     return true
   }
 
-  /** Returns the report, and resets the counts. Every region holds all records, so a replica does not count them again. */
+  /**
+   * Returns the report and resets the counts. Every region holds all records, so replicas report none to avoid double
+   * counting.
+   */
   report({ records, bytes, isSplit }: ShardGauges, isReplica: boolean): SourceState {
     const counts = this.#counts
     this.#counts = undefined
     const gauges = { [isSplit ? 'splits' : 'shards']: 1, records: isReplica ? 0 : records, bytes }
     return { gauges: bytes === 0 ? undefined : gauges, counts }
-  }
-}
-
-function hasFound(answer: ShardAnswer): boolean {
-  switch (answer.kind) {
-    case 'record':
-      return true
-    case 'closest':
-      return answer.records.length > 0
-    case 'providers':
-      return answer.providers.length > 0
-    default:
-      return false
   }
 }

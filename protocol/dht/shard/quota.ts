@@ -1,11 +1,15 @@
-// Tracks the quotas and the signed heads that one call changes. Each is read once, and written once at the end of
-// the call. So a call with a thousand keys writes one row here.
+// Accumulates the changes that one call makes to quota usage and to the reference counts of signed heads. Each row is read
+// once and written once at the end of the call, so a call with a thousand keys updates a single usage row.
 
 import { isSource } from '../client-source.ts'
-import { keyText } from '../shard-name.ts'
+import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
-import { SHARD_NOBODY_SHARES, SHARD_ROW_BYTES } from './limits.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
+
+/** A local edge sees no client addresses, so all its IPNS records share one quota, which is this many times a peer's. */
+export const SHARD_ANONYMOUS_SHARES = 16
+/** Per-row overhead that counts against the quota, covering keys, timestamps and the index entry. */
+export const SHARD_ROW_BYTES = 160
 
 interface Account {
   readonly owner: Uint8Array
@@ -34,7 +38,7 @@ export class Quota {
 
   canKeep(owner: Uint8Array, records: number, bytes: number): boolean {
     if (records <= 0 && bytes <= 0) return true
-    const shares = owner.length === 0 ? SHARD_NOBODY_SHARES : 1
+    const shares = owner.length === 0 ? SHARD_ANONYMOUS_SHARES : 1
     const { usage } = this.#account(owner)
     if (isSource(owner)) return usage.records + records <= this.#config.addressRecords
     return (
@@ -55,7 +59,7 @@ export class Quota {
   chargeHead(head: HeadRow, rows: number): void {
     const uses = this.#uses(head.id) ?? { head, before: 0, now: 0 }
     this.#heads.set(keyText(head.id), uses)
-    if (uses.now === 0) this.#charge(head.peer, 0, bytesOfHead(head))
+    if (uses.now === 0) this.#charge(head.peer, 0, bytesOfRecord(head))
     uses.now += rows
   }
 
@@ -63,7 +67,7 @@ export class Quota {
     const uses = this.#uses(id)
     if (uses === undefined) return
     uses.now -= rows
-    if (uses.now === 0) this.#charge(uses.head.peer, 0, -bytesOfHead(uses.head))
+    if (uses.now === 0) this.#charge(uses.head.peer, 0, -bytesOfRecord(uses.head))
   }
 
   flush(): void {
@@ -111,8 +115,4 @@ export function bytesOfRecord({ bytes }: { readonly bytes: Sized }): number {
 
 export function bytesOfProvider({ path }: { readonly path: Sized }): number {
   return path.length + SHARD_ROW_BYTES
-}
-
-export function bytesOfHead({ bytes }: { readonly bytes: Sized }): number {
-  return bytes.length + SHARD_ROW_BYTES
 }

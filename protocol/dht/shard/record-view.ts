@@ -1,14 +1,23 @@
-// The records and providers that a shard sees: its own rows, and those of its parent until the parent is drained. A row of the shard hides
-// the parent's, even if it has expired, because it was written with knowledge of the parent's row.
+// A shard's view of the data, which overlays its own rows on those of its parent until the parent is drained. A local row
+// hides the parent's row even after it has expired, because it was written as a replacement for that row.
 
-import { compareDistance, firstBelow, KEY_BITS, keyBelow, keyText, sharedBits } from '../shard-name.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
+import { compareDistance, firstBelow, KEY_BITS, keyBelow, keyText, sharedBits } from '../key-space.ts'
+import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key, ShardRequest } from '../types.ts'
-import { SHARD_CLOSEST_MAX } from './limits.ts'
-import { slotOfRecord } from './row-precedence.ts'
-import type { Finding, HeadRow, ProviderRow, RecordRow, ShardLookup, ShardStore, Slot } from './types.ts'
-import { SLOTS_OF } from './types.ts'
 
-/** The answers of the parent to lookups. */
+import {
+  type Finding,
+  type HeadRow,
+  type ProviderRow,
+  type RecordRow,
+  type ShardLookup,
+  type ShardStore,
+  SLOTS_OF,
+  type Slot,
+} from './types.ts'
+
+/** The parent's answers to this call's lookups. */
 export class Findings {
   readonly #findings = new Map<string, Finding>()
 
@@ -47,7 +56,7 @@ export class View {
   readonly #records = new Map<string, RecordRow | undefined>()
   readonly #providerRows = new Map<string, ProviderRow | undefined>()
 
-  /** `hasParent`: there is a parent that may still have rows. */
+  /** `hasParent` is true if the shard has a parent that may still hold rows. */
   constructor(store: ShardStore, prefix: string, findings: Findings, hasParent: boolean, nowMs: number) {
     this.#store = store
     this.#prefix = prefix
@@ -78,7 +87,7 @@ export class View {
         }
         return
       case 'put':
-        yield recordLookup(slotOfRecord(request.record), request.record.key)
+        yield recordLookup(request.record.kind, request.record.key)
         return
       case 'provide':
         for (const { key } of request.keys) yield { kind: 'provider', key, peer: request.head.peer }
@@ -148,7 +157,7 @@ export class View {
     request: ShardRequest & { readonly kind: 'get' },
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     const { key, of = 'any' } = request
-    // Most shards have no parent to ask. One query then reads only the fields of the answer.
+    // Most shards have no parent to consult, and can use a single query that reads only the fields of the answer.
     if (!this.#hasParent) return this.#store.live(key, of, this.#nowMs)
     for (const slot of SLOTS_OF[of]) {
       const row = this.record(slot, key)
@@ -162,7 +171,7 @@ export class View {
     return this.#record(recordLookup(slot, key))
   }
 
-  /** Returns how long a new row must stay. If it were deleted earlier, an older record of the parent would reappear. */
+  /** Returns the time until which a new row must be retained. Deleting it earlier would expose an older record in the parent. */
   recordHidesUntilMs(slot: Slot, key: Key): number {
     const own = this.ownRecord(slot, key)
     return own?.endsAtMs ?? this.#findings.get(recordLookup(slot, key))?.records[0]?.expiresAtMs ?? 0
@@ -213,7 +222,7 @@ export class View {
     const scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) =>
       this.#store.announced(from, to, way, limit, this.#nowMs)
     const rows: RecordRow[] = []
-    for (const key of nearest(prefix, target, SHARD_CLOSEST_MAX, scan)) {
+    for (const key of nearest(prefix, target, DHT_CLOSEST_MAX, scan)) {
       const row = this.#store.record('announcement', key)
       if (row !== undefined) rows.push(row)
     }
@@ -221,15 +230,14 @@ export class View {
       if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined)
         rows.push(row)
     rows.sort((a, b) => compareDistance(a.key, b.key, target))
-    return rows.slice(0, SHARD_CLOSEST_MAX)
+    return rows.slice(0, DHT_CLOSEST_MAX)
   }
 }
 
-const NO_BYTES = new Uint8Array()
 export const NOTHING: Finding = { records: [], providers: [], heads: [] }
 
 /**
- * The key determines the bytes of a value, so only its times are needed. For a signed record, the bytes show whether the new one is a
+ * A value's bytes are determined by its key, so only its timestamps are needed. A signed record's bytes are needed to detect a
  * refresh.
  */
 function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'record' } {
@@ -240,10 +248,13 @@ function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number
   return row !== undefined && row.expiresAtMs > nowMs
 }
 
-/** Returns the keys from one to another in this direction, at most `limit`. On the way down, `from` is excluded. */
+/** Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning down. */
 export type Scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) => Key[]
 
-/** Returns the keys below a prefix that are nearest to the target, the nearest first. The target may have another prefix. */
+/**
+ * Returns the keys with the given prefix that are closest to the target by XOR distance, closest first. The target does not
+ * need to have that prefix.
+ */
 export function nearest(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
   let depth = prefix.length
@@ -260,11 +271,12 @@ export function nearest(prefix: string, target: Key, limit: number, scan: Scan):
       found.push(...around.slice(0, wanted))
       break
     }
-    // Fewer keys than wanted share more bits than this, and all of them were read.
+    // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than any others.
     const nearer = around.filter((key) => sharedBits(key, aim) > shared)
     found.push(...nearer)
     wanted -= nearer.length
-    // The other keys differ from `aim` in the next bit. With that bit flipped, they have the same order.
+    // The remaining keys differ from `aim` in the next bit. Flipping that bit keeps their order and lets the scan continue
+    // among them.
     aim = aim.slice()
     aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
     depth = shared + 1

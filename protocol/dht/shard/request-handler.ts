@@ -1,37 +1,105 @@
-// Decides one request to a leaf and writes its rows. The view already has the answers of the parent.
+// Executes a single request on a leaf shard and writes the resulting rows. By this point, the view already holds everything
+// that is needed from the parent.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
-import { DHT_TTL_MS_MAX } from '../limits.ts'
+import { compareBytes, hasPrefix, keyText, rootOf } from '../key-space.ts'
+import { DHT_CLOSEST_MAX, DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'
-import { isBelow, keyText, rootOf } from '../shard-name.ts'
+import { SIGNATURE_BYTES } from '../records/layout.ts'
 import type {
   ClosestEntry,
-  DhtRefusal,
   ProvidedHead,
   ProvidedKey,
   ShardAnswer,
   ShardRequest,
+  StoredRecord,
 } from '../types.ts'
-import { SHARD_CLOSEST_MAX, SHARD_FULL_RETRY_MS, SHARD_PROVIDERS_MAX } from './limits.ts'
-import { bytesOfHead, bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
+import { expiryOf, refusal } from '../types.ts'
+import { bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
 import type { View } from './record-view.ts'
-import { compare, isWorthWriting, rowOf } from './row-precedence.ts'
 import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
+
+// ---- replacing and refreshing records
+//
+// Writing a row costs a thousand times as much as reading one, and peers refresh their records constantly. A refresh is
+// therefore skipped while the stored record still has enough lifetime left.
+
+// The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
+const TIMES_AT = 16
+const TIMES_END = 28
+
+/** Returns the row of a new record. The caller may set a later `endsAtMs`. */
+function rowOf(record: StoredRecord, owner: Uint8Array | undefined, nowMs: number): RecordRow {
+  const expiresAtMs = endOf(record, nowMs)
+  const isValue = record.kind === 'value'
+  return {
+    slot: record.kind,
+    key: record.key,
+    owner: owner ?? NO_BYTES,
+    sequence: isValue ? 0n : record.sequence,
+    digest: isValue ? NO_BYTES : record.digest,
+    expiresAtMs,
+    endsAtMs: expiresAtMs,
+    bytes: record.bytes,
+  }
+}
+
+function endOf(record: StoredRecord, nowMs: number): number {
+  switch (record.kind) {
+    case 'value':
+      return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MAX.value)
+    case 'ipns':
+      return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
+    default:
+      return Math.min(expiryOf(record), nowMs + DHT_TTL_MS_MAX[record.kind])
+  }
+}
+
+/** `leave` means that the stored record has the same content and enough lifetime left, so nothing needs to be written. */
+type WriteVerdict = 'write' | 'leave' | 'stale'
+
+/** Compares a new row with the stored one, which must not have expired. */
+function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  if (next.sequence !== existing.sequence) return next.sequence > existing.sequence ? 'write' : 'stale'
+  const order = compareBytes(next.digest, existing.digest)
+  if (next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes)))
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+  if (order === 0) return 'leave'
+  // IPNS republishes a record with the same sequence number and a later expiry.
+  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs)
+    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
+  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) return 'stale'
+  return order > 0 ? 'write' : 'stale'
+}
+
+/** Returns true if a refresh extends the record, and the stored record has at most a quarter of the new lifetime left. */
+function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number): boolean {
+  return nextEndMs > existingEndMs && (existingEndMs - nowMs) * 4 <= nextEndMs - nowMs
+}
+
+/** Returns true if two records differ at most in their creation time, TTL and signature. */
+function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
+  if (a.length !== b.length) return false
+  const end = a.length - SIGNATURE_BYTES
+  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1) if (a[at] !== b[at]) return false
+  return true
+}
+
+export const SHARD_FULL_RETRY_MS = 60_000
+/** Most providers stored per key, which is more than any client tries. Beyond this, a new provider evicts another. */
+export const SHARD_PROVIDERS_MAX = 64
 
 export interface ShardContext {
   readonly store: ShardStore
-  readonly books: Quota
+  readonly quota: Quota
   readonly view: View
   readonly selection: ProviderSelection
   readonly prefix: string
   /** The shard is too large, and cannot split further. */
   readonly isFull: boolean
   readonly nowMs: number
-}
-
-export function refused(reason: DhtRefusal, retryAfterMs = 0): ShardAnswer {
-  return { kind: 'refused', reason, retryAfterMs }
 }
 
 export function decide(context: ShardContext, request: ShardRequest): ShardAnswer {
@@ -52,7 +120,7 @@ export function decide(context: ShardContext, request: ShardRequest): ShardAnswe
         target: request.target,
         prefix: context.prefix,
       })
-      const limit = Math.min(request.limit, SHARD_CLOSEST_MAX)
+      const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
       return { kind: 'closest', records: records.slice(0, limit).map(closestEntry) }
     }
   }
@@ -62,10 +130,10 @@ function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
   return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
 }
 
-/** Returns `moved` to the root shard if a key does not belong to this shard. */
+/** Returns a redirect to the key's root shard if any key in the request does not belong to this shard. */
 function misplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
   for (const key of keysOf(request)) {
-    if (isBelow(prefix, key)) continue
+    if (hasPrefix(prefix, key)) continue
     const root = rootOf(key)
     return { kind: 'moved', prefix: root, version: 0, leaves: [root] }
   }
@@ -89,21 +157,21 @@ function put(
   context: ShardContext,
   { record, owner, source }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
-  const { books, view, nowMs } = context
+  const { quota, view, nowMs } = context
   const next = rowOf(record, source ?? owner, nowMs)
-  if (next.expiresAtMs <= nowMs) return refused('expired')
-  const there = view.recordToReplace(next.slot, next.key)
-  const verdict = there === undefined ? 'write' : compare(next, there, nowMs)
-  if (verdict === 'stale') return refused('stale')
-  if (verdict === 'leave' && there !== undefined)
-    return { kind: 'stored', expiresAtMs: there.expiresAtMs, isNew: false }
+  if (next.expiresAtMs <= nowMs) return refusal('expired')
+  const existing = view.recordToReplace(next.slot, next.key)
+  const verdict = existing === undefined ? 'write' : compare(next, existing, nowMs)
+  if (verdict === 'stale') return refusal('stale')
+  if (verdict === 'leave' && existing !== undefined)
+    return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
   const before = view.ownRecord(next.slot, next.key)
-  if (before === undefined && context.isFull) return refused('busy', SHARD_FULL_RETRY_MS)
+  if (before === undefined && context.isFull) return refusal('busy', SHARD_FULL_RETRY_MS)
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
   const more = bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
-  if (!books.canKeep(next.owner, isSameOwner ? 0 : 1, more)) return refused('over-quota')
-  if (before !== undefined) books.note(before.owner, -1, -bytesOfRecord(before))
-  books.note(next.owner, 1, bytesOfRecord(next))
+  if (!quota.canKeep(next.owner, isSameOwner ? 0 : 1, more)) return refusal('over-quota')
+  if (before !== undefined) quota.note(before.owner, -1, -bytesOfRecord(before))
+  quota.note(next.owner, 1, bytesOfRecord(next))
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
   view.putRecord({ ...next, endsAtMs })
   return { kind: 'stored', expiresAtMs: next.expiresAtMs, isNew: true }
@@ -134,37 +202,34 @@ function providers(
 
 interface Planned {
   readonly row: ProviderRow
-  /** The shard's row of the same peer, even if it has expired. */
+  /** The shard's existing row for the same peer, even if it has expired. */
   readonly before: ProviderRow | undefined
-  /** The provider to remove for the new one. */
+  /** The provider to evict in order to make room. */
   readonly out: ProviderRow | undefined
 }
 
 /** Stores that a peer provides some keys. Each key gets a row. The signed head is stored once. */
 function provide(context: ShardContext, request: ShardRequest & { readonly kind: 'provide' }): ShardAnswer {
   const { head } = request
-  const expiresAtMs = Math.min(
-    head.createdMs + head.ttlSeconds * 1_000,
-    context.nowMs + DHT_TTL_MS_MAX.provided,
-  )
-  if (expiresAtMs <= context.nowMs) return refused('expired')
+  const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)
+  if (expiresAtMs <= context.nowMs) return refusal('expired')
   const planned: Planned[] = []
   let [kept, firstEndMs] = [0, Number.POSITIVE_INFINITY]
   for (const each of unique(request.keys)) {
-    const there = context.view.provider(each.key, head.peer)
-    if (there !== undefined && there.createdMs > head.createdMs) continue
-    if (there !== undefined && !isWorthWriting(expiresAtMs, there.expiresAtMs, context.nowMs)) {
+    const existing = context.view.provider(each.key, head.peer)
+    if (existing !== undefined && existing.createdMs > head.createdMs) continue
+    if (existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)) {
       kept++
-      firstEndMs = Math.min(firstEndMs, there.expiresAtMs)
+      firstEndMs = Math.min(firstEndMs, existing.expiresAtMs)
     } else {
       planned.push(planFor(context, head, each, expiresAtMs))
       kept++
       firstEndMs = Math.min(firstEndMs, expiresAtMs)
     }
   }
-  if (kept === 0) return refused('stale')
-  const refusal = planned.length === 0 ? undefined : write(context, head, planned)
-  return refusal ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, kept }
+  if (kept === 0) return refusal('stale')
+  const rejected = planned.length === 0 ? undefined : write(context, head, planned)
+  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, kept }
 }
 
 function planFor(
@@ -178,7 +243,7 @@ function planFor(
   if (before === undefined) {
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
-      // An expired row may still hide an older one of the parent. It is removed all the same.
+      // An expired row is evicted even though it may still be hiding an older row in the parent.
       const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
       out = byPeer.get(selection.toEvict(byPeer, nowMs))
     }
@@ -188,28 +253,28 @@ function planFor(
   return { row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs }, before, out }
 }
 
-/** Writes all rows. If one limit is exceeded, writes none and returns a refusal. */
+/** Writes all planned rows, or none of them and returns a refusal if that would exceed a limit. */
 function write(
-  { view, books, isFull }: ShardContext,
+  { view, quota, isFull }: ShardContext,
   head: ProvidedHead,
   planned: readonly Planned[],
 ): ShardAnswer | undefined {
-  let [records, bytes] = [0, books.hasHead(head.id) ? 0 : bytesOfHead(head)]
+  let [records, bytes] = [0, quota.hasHead(head.id) ? 0 : bytesOfRecord(head)]
   for (const { row, before } of planned) {
     if (before === undefined) records++
     bytes += bytesOfProvider(row) - (before === undefined ? 0 : bytesOfProvider(before))
   }
-  if (isFull && records > 0) return refused('busy', SHARD_FULL_RETRY_MS)
-  if (!books.canKeep(head.peer, records, bytes)) return refused('over-quota')
-  books.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
+  if (isFull && records > 0) return refusal('busy', SHARD_FULL_RETRY_MS)
+  if (!quota.canKeep(head.peer, records, bytes)) return refusal('over-quota')
+  quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
   for (const { row, before, out } of planned) {
     for (const gone of [before, out]) {
       if (gone === undefined) continue
-      books.note(gone.peer, -1, -bytesOfProvider(gone))
-      books.releaseHead(gone.head, 1)
+      quota.note(gone.peer, -1, -bytesOfProvider(gone))
+      quota.releaseHead(gone.head, 1)
     }
     if (out !== undefined) view.removeProvider(out)
-    books.note(row.peer, 1, bytesOfProvider(row))
+    quota.note(row.peer, 1, bytesOfProvider(row))
     view.putProvider(row)
   }
   return undefined

@@ -2,11 +2,14 @@
 
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
-/** A key may have one record in each slot. A name's key is a hash, and the hashed bytes can be stored as a value with the same key. */
+/**
+ * A key can hold one record per slot. Slots are needed because a name's key is a hash, and anyone could store its preimage as
+ * a value under the same key.
+ */
 export const SLOTS = ['announcement', 'name', 'ipns', 'value'] as const
 export type Slot = (typeof SLOTS)[number]
 
-/** The records that a `get` looks for. `any`: a signed record if there is one, else a value. */
+/** Which records a `get` looks for. `any` prefers a signed record and falls back to a value. */
 export type LookupKind = 'any' | 'signed' | 'value'
 /** The slots to look at, in order of preference. */
 export const SLOTS_OF: Readonly<Record<LookupKind, readonly Slot[]>> = {
@@ -18,16 +21,14 @@ export const SLOTS_OF: Readonly<Record<LookupKind, readonly Slot[]>> = {
 export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
-  /** The peer or the source whose quota it counts against. Empty for IPNS records without a source. */
+  /** The peer or source whose quota this row counts against. Empty for IPNS records that have no source. */
   readonly owner: Uint8Array
   readonly sequence: bigint
   /** Empty for a value. */
   readonly digest: Uint8Array
   /** The record is not served from this time on. */
   readonly expiresAtMs: number
-  /**
-   * The row is deleted after this time. It is later than `expiresAtMs` if the parent has an older record, which would reappear otherwise.
-   */
+  /** When the row may be deleted. This is later than `expiresAtMs` if the row hides an older record in the parent. */
   readonly endsAtMs: number
   readonly bytes: Uint8Array
 }
@@ -42,7 +43,7 @@ export interface ProviderRow {
   readonly region: string
   readonly createdMs: number
   readonly expiresAtMs: number
-  /** As for records. */
+  /** When the row may be deleted (see `RecordRow.endsAtMs`). */
   readonly endsAtMs: number
 }
 
@@ -59,7 +60,7 @@ export interface ShardUsage {
 
 /** The stored state of a shard, except its splits. */
 export interface ShardState {
-  /** Number of records and providers. It may be slightly wrong, and each sweep corrects it. */
+  /** Approximate number of records and providers. Each sweep corrects it. */
   readonly records: number
   /** The parent has no rows left. */
   readonly isParentDrained: boolean
@@ -70,33 +71,34 @@ export interface ShardState {
 export interface Split {
   readonly prefix: string
   readonly atMs: number
-  /** The parent knows of the split. */
-  readonly told: boolean
+  /** True once the parent has acknowledged the split. */
+  readonly reported: boolean
 }
 
 export interface SweepCursor {
   readonly table: 'records' | 'providers'
-  /** Undefined: from the beginning. */
+  /** The last row of the previous page, or undefined to start at the beginning. */
   readonly after: { readonly slot: Slot; readonly key: Key; readonly peer: Uint8Array } | undefined
 }
 
 export interface Swept {
   /** Deleted rows. */
   readonly gone: readonly {
-    /** The peer or the source whose quota it counted against. */
+    /** The peer or source whose quota the row counted against. */
     readonly owner: Uint8Array
     readonly bytes: number
     readonly head?: Uint8Array
   }[]
   readonly left: number
-  /** When the first of the remaining rows ends. */
+  /** The earliest time at which one of the remaining rows may be deleted. */
   readonly earliestEndMs: number
-  /** Undefined: that was the last page. */
+  /** Undefined after the last page. */
   readonly next: SweepCursor | undefined
 }
 
 /**
- * The storage of a shard. It is synchronous, so a decision and its writes are not interrupted. A method that throws has changed nothing.
+ * A shard's storage. It is synchronous, so nothing can run between a decision and its writes. A method that throws leaves the
+ * data unchanged.
  */
 export interface ShardStore {
   /** Runs `work` in a transaction. Transactions cannot be nested. */
@@ -106,13 +108,11 @@ export interface ShardStore {
   /** Returns the first record in the wanted slots that has not expired. */
   live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
-  /**
-   * Returns the keys of announcements between two keys that have not expired, at most `limit`. `from` is included only if `way` is `up`.
-   */
+  /** Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if `way` is `up`. */
   announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[]
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined
-  /** Returns all providers of the key, expired ones too. */
+  /** Returns all providers of the key, including expired ones. */
   providers(key: Key): ProviderRow[]
   putProvider(row: ProviderRow): void
   removeProvider(key: Key, peer: Uint8Array): void
@@ -125,10 +125,10 @@ export interface ShardStore {
   usage(owner: Uint8Array): ShardUsage
   /** Deletes the row if both numbers are 0. */
   setUsage(owner: Uint8Array, usage: ShardUsage): void
-  /** Counts the records and providers. It adds up the quotas of all owners. */
+  /** Counts the records and providers by adding up the usage of all owners. */
   counted(): number
 
-  /** Deletes the rows that have ended among the next ones. It looks at `rows` rows. */
+  /** Examines the next `rows` rows after the cursor, and deletes those that are due for deletion. */
   sweep(cursor: SweepCursor, rows: number, nowMs: number): Swept
 
   state(): ShardState
@@ -136,7 +136,7 @@ export interface ShardStore {
   splits(): Split[]
   putSplit(split: Split): void
   readonly bytes: number
-  /** True if the shard was ever written. Reading this creates no tables. */
+  /** True if the shard has ever been written to. Reading this property does not create the tables. */
   readonly exists: boolean
 }
 
@@ -149,7 +149,7 @@ export type ShardLookup =
   | { readonly kind: 'provider'; readonly key: Key; readonly peer: Uint8Array }
   | { readonly kind: 'nearest'; readonly target: Key; readonly prefix: string }
 
-/** The rows that a lookup found, without expired ones. */
+/** The unexpired rows that a lookup found. */
 export interface Finding {
   readonly records: readonly RecordRow[]
   readonly providers: readonly ProviderRow[]
@@ -157,14 +157,14 @@ export interface Finding {
 }
 
 export type ParentAnswer =
-  /** The parent is split, so its children take writes or are split too. There is a finding for each lookup. */
+  /** The parent has split, so the asking child is active. There is one finding per lookup. */
   | { readonly kind: 'split'; readonly isDrained: boolean; readonly findings: readonly Finding[] }
-  /** The parent is not split, so its children hold nothing. */
+  /** The parent has not split, so the asking child holds nothing and callers must be redirected. */
   | Moved
 
 // ---- the machine ----------------------------------------------------------------------------------------------
 
-/** `Origin` and `Child` are types of the host. They identify the caller to answer. */
+/** `Origin` and `Child` are opaque handles with which the host identifies the caller to answer. */
 export type ShardInput<Origin, Child> =
   | { readonly kind: 'asked'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
   | { readonly kind: 'childAsked'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
@@ -172,7 +172,7 @@ export type ShardInput<Origin, Child> =
   | { readonly kind: 'parentAnswered'; readonly token: number; readonly answer: ParentAnswer | undefined }
   /** A child, or a shard below it, has split. */
   | { readonly kind: 'childSplit'; readonly prefixes: readonly string[] }
-  | { readonly kind: 'parentTold'; readonly prefixes: readonly string[]; readonly ok: boolean }
+  | { readonly kind: 'splitReported'; readonly prefixes: readonly string[]; readonly ok: boolean }
   | { readonly kind: 'wake' }
 
 export type ShardEffect<Origin, Child> =
@@ -185,6 +185,6 @@ export type ShardEffect<Origin, Child> =
       readonly parent: string
       readonly lookups: readonly ShardLookup[]
     }
-  | { readonly kind: 'tellParent'; readonly parent: string; readonly prefixes: readonly string[] }
-  /** An error of the store, for the log. Requests that it affects are answered with `internal`. */
+  | { readonly kind: 'reportSplit'; readonly parent: string; readonly prefixes: readonly string[] }
+  /** The store threw an error. The affected requests are answered with `internal`. */
   | { readonly kind: 'storeFailed'; readonly error: unknown }

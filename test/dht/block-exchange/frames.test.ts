@@ -1,16 +1,16 @@
-// Frames of block streams: their bytes, reading them from pieces of any size, and refusing malformed ones.
+// Tests the encoding of block exchange frames, reading them from chunks of any size, and rejecting malformed ones.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   AnswerReader,
+  BLOCK_BYTES_MAX,
   BLOCK_HEAD_BYTES,
   encodeBlockHead,
   encodeMissing,
   encodeWant,
   WantReader,
 } from '../../../protocol/dht/block-exchange/frames.ts'
-import { BLOCK_BYTES_MAX } from '../../../protocol/dht/content-limits.ts'
 import { BLAKE3, SHA2_256 } from '../../../protocol/dht/types.ts'
 
 const digest = (n: number) => new Uint8Array(32).fill(n)
@@ -23,14 +23,14 @@ function pieces(bytes: Uint8Array, cuts: readonly number[]): Uint8Array[] {
 }
 
 describe('block frames', () => {
-  it('block frames: have these bytes', () => {
+  it('encode to the expected bytes', () => {
     expect(hex(encodeWant({ code: SHA2_256, digest: digest(0xab) }))).toBe(`0112${'ab'.repeat(32)}`)
     expect(hex(encodeWant({ code: BLAKE3, digest: digest(1) }))).toBe(`011e${'01'.repeat(32)}`)
     expect(hex(encodeBlockHead(0x01020304))).toBe('0201020304')
     expect(hex(encodeMissing())).toBe('03')
   })
 
-  it('block frames: are read from pieces of any size', () => {
+  it('can be read from chunks of any size', () => {
     const wants = [1, 2, 3].map((n) => ({ code: n === 2 ? BLAKE3 : SHA2_256, digest: digest(n) }) as const)
     const blocks = [new Uint8Array(3).fill(7), undefined, new Uint8Array(), new Uint8Array(200).fill(9)]
     const wanted = join(...wants.map(encodeWant))
@@ -48,7 +48,7 @@ describe('block frames', () => {
     )
   })
 
-  it('block frames: the largest block is read, and one byte more is too large', () => {
+  it('may carry the largest block, but not one byte more', () => {
     const largest = new AnswerReader()
     expect(largest.push(encodeBlockHead(BLOCK_BYTES_MAX))).toEqual([])
     expect(largest.push(new Uint8Array(BLOCK_BYTES_MAX - 1))).toEqual([])
@@ -57,7 +57,7 @@ describe('block frames', () => {
     expect(BLOCK_HEAD_BYTES).toBe(encodeBlockHead(0).length)
   })
 
-  it('block frames: an unknown kind or hash is malformed', () => {
+  it('are malformed if their kind or hash function is unknown', () => {
     for (const bytes of [[0], [2, 0], [1, 0x13], [255]])
       expect(new WantReader().push(Uint8Array.from(bytes))).toBe('malformed')
     for (const bytes of [[0], [1], [4]])

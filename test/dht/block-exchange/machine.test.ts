@@ -1,17 +1,17 @@
-// Fetching blocks from several peers. The test plays the peers: they are slow, leave, lack blocks or lie. Every block
-// arrives as long as one of them has it.
+// Tests the scheduling of downloads with simulated peers that are slow, disconnect, lack blocks or send corrupt data. Every
+// block must arrive as long as one peer has it.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ExchangeMachine } from '../../../protocol/dht/block-exchange/machine.ts'
-import type { ExchangeInput } from '../../../protocol/dht/block-exchange/types.ts'
 import {
   EXCHANGE_RETRY_MS,
   EXCHANGE_STALL_MS,
   EXCHANGE_STEAL_MS,
   EXCHANGE_TRIES_MAX,
   EXCHANGE_WINDOW,
-} from '../../../protocol/dht/content-limits.ts'
+  type ExchangeInput,
+  ExchangeMachine,
+} from '../../../protocol/dht/block-exchange/machine.ts'
 
 class Scene {
   readonly machine = new ExchangeMachine()
@@ -34,10 +34,10 @@ class Scene {
     return this
   }
 
-  /** The peer sends this block. The default is the first one that it was asked for. */
+  /** Makes the peer deliver a block, by default the first one that it was asked for. */
   brings(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
-    return this.give({ kind: 'came', peer, block })
+    return this.give({ kind: 'received', peer, block })
   }
 
   lacks(peer: string, block = this.of(peer)[0] as string): this {
@@ -80,7 +80,7 @@ class Scene {
           this.closed.push(effect.peer)
           this.asked.delete(effect.peer)
           break
-        case 'got':
+        case 'completed':
           this.got.push(effect.block)
           break
         case 'failed':
@@ -101,8 +101,8 @@ class Scene {
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => `${i}`)
 
-describe('block exchange: blocks', () => {
-  it('block exchange: asks all peers in turn, each for a window of blocks', () => {
+describe('block scheduling', () => {
+  it('gives each peer a window of requests, round-robin', () => {
     const scene = new Scene('a', 'b').wants(...upTo(20))
     expect([scene.of('a').length, scene.of('b').length]).toEqual([EXCHANGE_WINDOW, EXCHANGE_WINDOW])
     expect(new Set([...scene.of('a'), ...scene.of('b')]).size).toBe(16)
@@ -110,24 +110,24 @@ describe('block exchange: blocks', () => {
     expect([scene.got.length, scene.of('a').length]).toEqual([2, EXCHANGE_WINDOW])
   })
 
-  it('block exchange: opens no stream before a block is wanted', () => {
+  it('opens no stream before a block is wanted', () => {
     expect(new Scene('a').after(60_000).opened).toEqual([])
   })
 
-  it('block exchange: asks another peer for a block that the first one lacks', () => {
+  it('asks another peer for a block that the first one lacks', () => {
     const scene = new Scene('a', 'b').wants('x')
     scene.lacks('a')
     expect(scene.of('b')).toEqual(['x'])
     expect(scene.brings('b').got).toEqual(['x'])
   })
 
-  it('block exchange: a block fails if all peers lack it', () => {
+  it('fails a block that no peer has', () => {
     const scene = new Scene('a', 'b').wants('x')
     scene.lacks('a').lacks('b')
     expect(scene.failed).toEqual(['x missing'])
   })
 
-  it('block exchange: a block fails if the search for providers ends without one', () => {
+  it('fails a block if the search finds no providers', () => {
     expect(new Scene().wants('x').failed).toEqual(['x unreachable'])
     const machine = new ExchangeMachine()
     // The machine starts one search, however many blocks are wanted. `searched` reports its end.
@@ -138,14 +138,16 @@ describe('block exchange: blocks', () => {
       'ask',
       'ask',
     ])
-    expect(machine.receive({ kind: 'lied', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind).toBe('close')
+    expect(machine.receive({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind).toBe(
+      'close',
+    )
     expect(machine.receive({ kind: 'searched' }, 0)).toMatchObject([
       { kind: 'failed', block: 'x', why: 'unreachable' },
       { kind: 'failed', block: 'y', why: 'unreachable' },
     ])
   })
 
-  it('block exchange: searches for more providers if the known ones lack a block', () => {
+  it('searches for more providers if the known ones lack a block', () => {
     const machine = new ExchangeMachine()
     machine.receive({ kind: 'provider', peer: 'a' }, 0)
     expect(machine.receive({ kind: 'want', block: 'x' }, 0).map(({ kind }) => kind)).toEqual(['open', 'ask'])
@@ -157,7 +159,7 @@ describe('block exchange: blocks', () => {
     ])
   })
 
-  it('block exchange: asks another peer at once if one leaves', () => {
+  it('asks another peer at once if one leaves', () => {
     const scene = new Scene('a', 'b').wants(...upTo(6))
     const lost = scene.of('a')
     scene.asked.delete('a')
@@ -165,23 +167,23 @@ describe('block exchange: blocks', () => {
     expect(scene.of('b')).toEqual(expect.arrayContaining([...lost]))
   })
 
-  it('block exchange: accepts a block whose sender has left since', () => {
+  it('accepts a block whose sender has since disconnected', () => {
     const scene = new Scene('a').wants('x')
-    scene.give({ kind: 'lost', peer: 'a' }).give({ kind: 'came', peer: 'a', block: 'x' })
+    scene.give({ kind: 'lost', peer: 'a' }).give({ kind: 'received', peer: 'a', block: 'x' })
     expect(scene.got).toEqual(['x'])
   })
 })
 
-describe('block exchange: peers', () => {
-  it('block exchange: closes and counts a peer that lied, and never asks it again', () => {
+describe('misbehaving and slow providers', () => {
+  it('disconnects a peer that sends corrupt data, counts the drop, and never asks it again', () => {
     const scene = new Scene('a', 'b').wants(...upTo(30))
-    scene.give({ kind: 'lied', peer: 'a', reason: 'wrong-key' })
+    scene.give({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
     expect([scene.drops, scene.closed]).toEqual([['wrong-key'], ['a']])
     for (let i = 0; i < 30; i++) scene.brings('b')
     expect([scene.got.length, scene.opened]).toEqual([30, ['a', 'b']])
   })
 
-  it('block exchange: closes the stream to a silent peer, and retries it a few times', () => {
+  it('closes the stream to a silent peer, and retries it a few times', () => {
     const scene = new Scene('a').wants('x').after(EXCHANGE_STALL_MS - 1)
     expect(scene.closed).toEqual([])
     scene.after(1)
@@ -191,14 +193,14 @@ describe('block exchange: peers', () => {
     expect([scene.opened.length, scene.failed]).toEqual([EXCHANGE_TRIES_MAX, ['x unreachable']])
   })
 
-  it('block exchange: keeps a slow peer while data arrives', () => {
+  it('keeps a slow peer while data arrives', () => {
     const scene = new Scene('a').wants('x')
-    for (let i = 0; i < 10; i++) scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'heard', peer: 'a' })
+    for (let i = 0; i < 10; i++) scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
     expect(scene.closed).toEqual([])
     expect(scene.brings('a').got).toEqual(['x'])
   })
 
-  it('block exchange: asks an idle peer for blocks that another is slow to send, and uses the first answer', () => {
+  it('also requests overdue blocks from an idle peer, and uses whichever answer comes first', () => {
     const scene = new Scene('a', 'b').wants('x', 'y')
     scene.brings('b', 'y')
     scene.after(EXCHANGE_STEAL_MS - 1)
@@ -209,7 +211,7 @@ describe('block exchange: peers', () => {
     expect(scene.got).toEqual(['y', 'x'])
   })
 
-  it('block exchange: a peer without open requests has no timeout', () => {
+  it('does not time out a peer that has no outstanding requests', () => {
     const scene = new Scene('a')
       .wants('x')
       .brings('a')
@@ -227,8 +229,8 @@ const deed = fc.record({
   ms: fc.integer({ min: 0, max: 12_000 }),
 })
 
-describe('block exchange: random peers', () => {
-  it('block exchange: every block arrives once while one honest peer has it', () => {
+describe('block exchange with random peers', () => {
+  it('delivers every block exactly once as long as one honest peer has it', () => {
     fc.assert(
       fc.property(fc.array(deed, { maxLength: 80 }), fc.integer({ min: 1, max: 40 }), (deeds, count) => {
         const scene = new Scene('a', 'honest', 'b').wants(...upTo(count))
@@ -238,7 +240,7 @@ describe('block exchange: random peers', () => {
           if (peer === 'honest' || scene.of(peer).length === 0) continue
           if (what === 'brings') scene.brings(peer)
           if (what === 'lacks') scene.lacks(peer)
-          if (what === 'lies') scene.give({ kind: 'lied', peer, reason: 'wrong-key' })
+          if (what === 'lies') scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
           if (what === 'leaves') {
             scene.asked.delete(peer)
             scene.give({ kind: 'lost', peer })

@@ -14,6 +14,6 @@ const VECTORS: readonly (readonly [number, string])[] = [
   [102_400, 'bc3e3d41a1146b069abffad3c0d44860cf664390afce4d9661f7902e7943e085'],
 ]
 
-it.each(VECTORS)('BLAKE3: the hash of %i bytes equals the test vector', (length, digest) => {
+it.each(VECTORS)('matches the BLAKE3 test vector for %i bytes', (length, digest) => {
   expect(hex(blake3Of(Uint8Array.from({ length }, (_, i) => i % 251)))).toBe(digest)
 })

@@ -49,20 +49,20 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
   const head = { root: tree.root, count }
   const some = [...new Set([0, 1, count >> 1, count - 2, count - 1])].filter((i) => i >= 0 && i < count)
 
-  it('Merkle tree: its root and paths are those of RFC 6962', () => {
+  it('has the root and paths that RFC 6962 specifies', () => {
     expect(hex(tree.root)).toBe(hex(rootBefore(keys)))
     for (const index of some)
       expect(hex(tree.path(index))).toBe(hex(Buffer.concat(pathBefore(keys, index).map((one) => one))))
   })
 
-  it('Merkle tree: proves each key at its own index only', () => {
+  it('proves each key at its own index only', () => {
     for (const [index, key] of keys.entries()) expect(isInTree(head, key, index, tree.path(index))).toBe(true)
     for (const index of some)
       for (const other of [...some, index + 1, -1, count, 0.5].filter((other) => other !== index))
         expect(isInTree(head, keys[index] as Uint8Array, other, tree.path(index))).toBe(false)
   })
 
-  it('Merkle tree: proves no other key, and refuses altered paths', () => {
+  it('proves no other key, and refuses altered paths', () => {
     for (const index of some) {
       const [key, path] = [keys[index] as Uint8Array, tree.path(index)]
       expect(isInTree(head, flipped(key, 255), index, path)).toBe(false)
@@ -76,7 +76,7 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
     }
   })
 
-  it('Merkle tree: a changed, added or moved key changes the root', () => {
+  it('gets a different root if a key is changed, added or moved', () => {
     const roots = [
       treeOf(keys.with(0, keys[0] as Uint8Array)).root,
       treeOf(keys.with(count - 1, sha256(LEAF))).root,
@@ -88,7 +88,7 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
   })
 })
 
-describe('Merkle tree: false proofs', () => {
+describe('forged Merkle proofs', () => {
   const keys = keysOf(8)
   const [one, two, three, four] = keys.map((key) => sha256(LEAF, key)) as [
     Uint8Array,
@@ -99,7 +99,7 @@ describe('Merkle tree: false proofs', () => {
   const { root, path } = treeOf(keys)
   const upper = path(0).subarray(64)
 
-  it('Merkle tree: an inner node is not accepted as a leaf', () => {
+  it('cannot pass off an inner node as a leaf', () => {
     const node = sha256(NODE, one, two)
     const beside = sha256(NODE, three, four)
     // If leaves were hashed like nodes, or not at all, the level above them would pass as a tree of four keys.
@@ -109,7 +109,7 @@ describe('Merkle tree: false proofs', () => {
     expect(isInTree({ root, count: 1 }, Uint8Array.from([...one, ...two]), 0, new Uint8Array())).toBe(false)
   })
 
-  it('Merkle tree: refuses a path of another tree, and a tree without keys', () => {
+  it('cannot use a path from another tree, or an empty tree', () => {
     const other = treeOf(keysOf(8, 'other'))
     expect(isInTree({ root, count: 8 }, keys[3] as Uint8Array, 3, path(3))).toBe(true)
     expect(isInTree({ root, count: 8 }, keys[3] as Uint8Array, 3, other.path(3))).toBe(false)
@@ -118,7 +118,7 @@ describe('Merkle tree: false proofs', () => {
     expect(() => treeOf([])).toThrow(RangeError)
   })
 
-  it('Merkle tree: refuses a path if the number of keys is wrong', () => {
+  it('cannot claim a different number of keys', () => {
     const five = treeOf(keysOf(5))
     const last = keysOf(5)[4] as Uint8Array
     expect(five.path(4).length).toBe(32)
@@ -128,7 +128,7 @@ describe('Merkle tree: false proofs', () => {
   })
 })
 
-it('Merkle tree: equals RFC 6962 for any number of keys', () => {
+it('matches RFC 6962 for any number of keys', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 70 }), fc.nat(), (count, place) => {
       const keys = keysOf(count, `${place}`)
@@ -143,7 +143,7 @@ it('Merkle tree: equals RFC 6962 for any number of keys', () => {
   )
 })
 
-it('Merkle tree: each path has its own buffer, so that a kept path keeps no other in memory', () => {
+it('gives each Merkle path its own buffer, so that retaining one does not retain the others', () => {
   const path = treeOf(keysOf(1_024)).path(7)
   expect(path.length).toBe(320)
   expect(path.buffer.byteLength).toBe(320)

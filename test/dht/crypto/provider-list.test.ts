@@ -1,5 +1,5 @@
-// Lists of provided keys under one signature. The edge verifies a whole list, and readers verify single keys. Each test
-// of a refusal forges a list that would pass without that check.
+// Tests signed provider lists, which the edge verifies whole and readers verify one key at a time. Each rejection test forges
+// a list that would be accepted if that check were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -17,13 +17,9 @@ import {
   verifyProvidedHead,
   verifyProvidedKey,
 } from '../../../protocol/dht/crypto/provider-list.ts'
+import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
-import {
-  compareBytes,
-  coveredProvided,
-  encodeHead,
-  encodeList,
-} from '../../../protocol/dht/records/provider-list.ts'
+import { encodeHead, encodeList, signedBytesOfList } from '../../../protocol/dht/records/provider-list.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, identityNo, patched } from '../../core/handshake/peer-pair.ts'
@@ -34,7 +30,7 @@ const HOW: ProviderListOptions = { createdMs: NOW, ttlSeconds: 86_400, region: '
 let suite: Suite
 let ann: Identity
 let bob: Identity
-/** Not sorted. */
+/** The keys are deliberately unsorted. */
 let keys: readonly Uint8Array[]
 beforeAll(async () => {
   suite = await suiteOf('native')
@@ -61,12 +57,12 @@ const judged = async (bytes: Uint8Array, nowMs = NOW) => {
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
   const { root } = treeOf(sorted)
-  const covered = coveredProvided({ ...HOW, count: sorted.length, root, ...terms }, by.key.publicKey)
+  const covered = signedBytesOfList({ ...HOW, count: sorted.length, root, ...terms }, by.key.publicKey)
   return encodeList(encodeHead(covered, await by.key.sign(context, covered)), sorted)
 }
 
 describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) => {
-  it('provider list: one signature covers all keys, and each key can be verified alone', async () => {
+  it('covers all keys with one signature, and lets each be verified alone', async () => {
     const { head, keys: provided } = await verified(await signed(count))
     expect(head).toMatchObject({ peer: ann.id, createdMs: NOW, ttlSeconds: 86_400, region: 'weur', count })
     expect(hex(head.id)).toBe(hex(await suite.hash.sha256(head.bytes)))
@@ -81,7 +77,7 @@ describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) =>
 })
 
 describe('provider list', () => {
-  it('provider list: its encoding has not changed', async () => {
+  it('encodes to the golden bytes', async () => {
     const fixed = fixedSuite('dht provided')
     const three = await signProvided(await identityNo(fixed, 1), keys.slice(0, 3), HOW)
     expect(digest(three)).toMatchInlineSnapshot(
@@ -92,7 +88,7 @@ describe('provider list', () => {
     )
   })
 
-  it('provider list: has 1 to 1,024 different keys of 32 bytes', async () => {
+  it('must have between 1 and 1,024 distinct 32-byte keys', async () => {
     await expect(signed(0)).rejects.toThrow(RangeError)
     await expect(signed(1_025)).rejects.toThrow(RangeError)
     const [one, two] = keys.slice(0, 2) as [Uint8Array, Uint8Array]
@@ -102,7 +98,7 @@ describe('provider list', () => {
     await expect(signed(2, { region: 'w3' })).rejects.toThrow(RangeError)
   })
 
-  it('provider list: is valid from ten minutes before its creation until it expires, at most a day later', async () => {
+  it('is valid from ten minutes before its creation until it expires, at most a day later', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
     expect(await judged(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
     expect(await judged(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
@@ -112,7 +108,7 @@ describe('provider list', () => {
     expect(await judged(await forged({ ttlSeconds: 59 }))).toBe('expired')
   })
 
-  it('provider list: is refused if a field was altered', async () => {
+  it('is refused if a field was altered', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
     const headBytes = bytes.length - 64
     // The offset of one byte in each field after the magic, the flags and the suite.
@@ -128,7 +124,7 @@ describe('provider list', () => {
     expect(await judged(new Uint8Array())).toBe('malformed')
   })
 
-  it('provider list: is refused if its root or its count does not match its keys', async () => {
+  it('is refused if its root or its count does not match its keys', async () => {
     const two = keys.slice(0, 2)
     expect(await judged(await forged({}))).toBe('provided')
     expect(await judged(await forged({ root: treeOf(keys.slice(0, 3)).root }))).toBe('wrong-key')
@@ -137,7 +133,7 @@ describe('provider list', () => {
     expect(await judged(encodeList((await forged({})).slice(0, -64), unsorted))).toBe('malformed')
   })
 
-  it('provider list: is refused if it was signed in another context, and belongs to the peer that signed it', async () => {
+  it('is refused if it was signed in another context, and belongs to the peer that signed it', async () => {
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
       const reason = await judged(await forged({}, keys.slice(0, 2), ann, context))
       expect([what, reason]).toEqual([what, what === 'SIGN_LIST' ? 'provided' : 'wrong-signature'])
@@ -146,7 +142,7 @@ describe('provider list', () => {
     expect(hex(head.peer)).toBe(hex(bob.id))
   })
 
-  it('provider list: a key of another list is refused', async () => {
+  it('does not prove a key from another list', async () => {
     const [mine, other] = [await verified(await signed(8)), await verified(await signed(9))]
     for (const one of mine.keys) expect(isProvided(other.head, one)).toBe(false)
     expect(isProvided(mine.head, mine.keys[0] ?? { key: mine.head.id, index: 0, path: mine.head.id })).toBe(
@@ -154,7 +150,7 @@ describe('provider list', () => {
     )
   })
 
-  it('provider list: readers check its head like the edge', async () => {
+  it('has its head checked by readers in the same way as by the edge', async () => {
     const { head } = await verified(await signed(2))
     const of = (bytes: Uint8Array, nowMs = NOW) => verifyProvidedHead(suite, bytes, nowMs)
     expect(await of(head.bytes)).toEqual(head)
@@ -167,14 +163,14 @@ describe('provider list', () => {
     expect(await verifyProvidedKey(suite, flipped(head.bytes, 8 * 25), one, NOW)).toBe('wrong-signature')
   })
 
-  it('provider list: each key has its own buffer, so that a kept key keeps no list in memory', async () => {
+  it('gives each key its own buffer, so that retaining a key does not retain the list', async () => {
     const { head, keys: provided } = await verified(await signed(1_024))
     expect(head.bytes.buffer.byteLength).toBe(head.bytes.length)
     for (const { key, path } of provided)
       expect([key.buffer.byteLength, path.buffer.byteLength]).toEqual([32, path.length])
   })
 
-  it('provider list: each implementation verifies the signatures of the others', async () => {
+  it('verifies with every crypto implementation, whichever one signed it', async () => {
     for (const one of BACKENDS) {
       const signing = await suiteOf(one)
       const bytes = await signProvided(await identityNo(signing, 1), keys.slice(0, 3), HOW)

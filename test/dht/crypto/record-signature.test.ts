@@ -1,5 +1,5 @@
-// Signing and verifying records with every implementation. Each test of a refusal forges a record that would pass
-// without that check.
+// Tests signing and verifying records with every crypto implementation. Each rejection test forges a record that would be
+// accepted if that check were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -8,21 +8,24 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { makeValue } from '../../../protocol/dht/crypto/digest.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
-import { ipnsKey, nameKey } from '../../../protocol/dht/crypto/record-keys.ts'
 import {
   checkRecord,
+  ipnsKey,
   type NewRecord,
-  proveRecord,
+  nameKey,
   signRecord,
   verifyRecord,
+  verifySignature,
 } from '../../../protocol/dht/crypto/record-signature.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
-import { encodeIpns } from '../../../protocol/dht/records/ipns.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'
-import { RECORD_BYTES_MAX } from '../../../protocol/dht/records/record.ts'
-import { coveredRecord, encodeSigned, type SignedTerms } from '../../../protocol/dht/records/signed-record.ts'
-import { encodeValue } from '../../../protocol/dht/records/value.ts'
+import { encodeIpns, encodeValue, RECORD_BYTES_MAX } from '../../../protocol/dht/records/record.ts'
+import {
+  encodeSigned,
+  type SignedTerms,
+  signedBytesOfRecord,
+} from '../../../protocol/dht/records/signed-record.ts'
 import { BLAKE3, SHA2_256, type SignedRecord } from '../../../protocol/dht/types.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
@@ -73,12 +76,12 @@ const judged = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
 
 /** Returns a record with a valid signature, even if its terms are invalid. */
 async function forged(terms: Partial<SignedTerms>, context = SIGN_RECORD, by = ann): Promise<Uint8Array> {
-  const covered = coveredRecord({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
+  const covered = signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
   return encodeSigned(covered, await by.key.sign(context, covered))
 }
 
 describe('signed record', () => {
-  it('signed record: is verified, and has the fields that were signed', async () => {
+  it('verifies, and yields the fields that were signed', async () => {
     expect(await verifyRecord(suite, name.bytes, name.key, NOW)).toEqual(name)
     expect(await verifyRecord(suite, presence.bytes, presence.key, NOW)).toEqual(presence)
     expect(name).toMatchObject({
@@ -93,7 +96,7 @@ describe('signed record', () => {
     expect(hex(presence.key)).toBe(hex(ann.id))
   })
 
-  it('signed record: its encoding has not changed', async () => {
+  it('encodes to the golden bytes', async () => {
     const fixed = fixedSuite('dht records')
     const record = await signRecord(fixed, await identityNo(fixed, 1), NAME)
     expect(hex(record.key)).toMatchInlineSnapshot(
@@ -104,7 +107,7 @@ describe('signed record', () => {
     )
   })
 
-  it('signed record: is valid from ten minutes before its creation until it expires', async () => {
+  it('is valid from ten minutes before its creation until it expires', async () => {
     const end = NOW + 3_600_000
     expect(await judged(name.bytes, name.key, NOW - DHT_AHEAD_MS)).toBe('name')
     expect(await judged(name.bytes, name.key, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
@@ -125,7 +128,7 @@ describe('signed record', () => {
     expect(await judged(await of(most + 1), key)).toBe('expired')
   })
 
-  it('signed record: is valid under its own key only', async () => {
+  it('is valid under its own key only', async () => {
     expect(await judged(name.bytes, flipped(name.key, 3))).toBe('wrong-key')
     expect(await judged(name.bytes, ann.id)).toBe('wrong-key')
     expect(await judged(presence.bytes, name.key)).toBe('wrong-key')
@@ -134,7 +137,7 @@ describe('signed record', () => {
     expect(await judged(name.bytes, name.key.subarray(1))).toBe('malformed')
   })
 
-  it('signed record: is refused if a field was altered', async () => {
+  it('is refused if a field was altered', async () => {
     const at = { kind: 5, flags: 6, sequence: 15, created: 23, ttl: 27, salt: 29, value: 40 }
     const reasons: Record<string, string> = {}
     for (const [what, where] of Object.entries(at))
@@ -157,7 +160,7 @@ describe('signed record', () => {
     expect(await judged(name.bytes.subarray(0, -1), name.key)).toBe('malformed')
   })
 
-  it('signed record: is refused if it was signed in another context', async () => {
+  it('is refused if it was signed in another context', async () => {
     expect(await judged(await forged({}), name.key)).toBe('name')
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
       const reason = await judged(await forged({}, context), name.key)
@@ -165,17 +168,17 @@ describe('signed record', () => {
     }
   })
 
-  it("signed record: is refused if another peer signed it, even under the owner's key", async () => {
-    const covered = coveredRecord({ ...NAME, salt: SALT }, ann.key.publicKey)
+  it("is refused if another peer signed it, even under the owner's key", async () => {
+    const covered = signedBytesOfRecord({ ...NAME, salt: SALT }, ann.key.publicKey)
     const bytes = encodeSigned(covered, await bob.key.sign(SIGN_RECORD, covered))
     expect(await judged(bytes, name.key)).toBe('wrong-signature')
     expect(await judged(await forged({}, SIGN_RECORD, bob), name.key)).toBe('wrong-key')
   })
 
-  it('signed record: its signature is invalid for another kind, salt or sequence', async () => {
+  it('has a signature that is not valid for another kind, salt or sequence number', async () => {
     const signature = name.bytes.subarray(-SIGNATURE_BYTES)
     const moved = (terms: Partial<SignedTerms>) =>
-      encodeSigned(coveredRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey), signature)
+      encodeSigned(signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey), signature)
     const salted = await nameKey(suite.hash, ann.id, utf8('olds'))
     expect(await judged(moved({}), name.key)).toBe('name')
     expect(await judged(moved({ sequence: 8n }), name.key)).toBe('wrong-signature')
@@ -184,19 +187,19 @@ describe('signed record', () => {
     expect(await judged(asPresence, ann.id)).toBe('wrong-signature')
   })
 
-  it('signed record: is refused if its announcement cannot be decoded', async () => {
+  it('is refused if its announcement cannot be decoded', async () => {
     const other = await forged({ kind: 'announcement', salt: new Uint8Array(), value: utf8('{}') })
     expect(await judged(other, ann.id)).toBe('malformed')
     await expect(signRecord(suite, ann, { ...PRESENCE, value: utf8('{}') })).rejects.toThrow(RangeError)
   })
 
-  it('signed record: cannot be created with an invalid TTL', async () => {
+  it('cannot be created with an invalid TTL', async () => {
     for (const ttlSeconds of [59, 48 * 3_600 + 1, Number.NaN])
       await expect(signRecord(suite, ann, { ...NAME, ttlSeconds })).rejects.toThrow(RangeError)
     await expect(signRecord(suite, ann, { ...PRESENCE, salt: SALT })).rejects.toThrow(RangeError)
   })
 
-  it('signed record: is checked in the documented order, the cheapest check first', async () => {
+  it('is checked in the documented order, the cheapest check first', async () => {
     const wrong = await forged({ createdMs: NOW + DHT_AHEAD_MS + 1 }, SIGN_LIST, bob)
     expect(await judged(wrong, name.key)).toBe('expired')
     expect(await judged(wrong, name.key, NOW + 1)).toBe('wrong-key')
@@ -205,7 +208,7 @@ describe('signed record', () => {
     expect(await judged(Uint8Array.from([...wrong, 0]), name.key)).toBe('malformed')
   })
 
-  it('signed record: its signature is verified after all other checks', async () => {
+  it('has its signature verified only after all other checks', async () => {
     let looked = 0
     const signatures = {
       ...suite.signatures,
@@ -224,14 +227,14 @@ describe('signed record', () => {
     expect(looked).toBe(1)
   })
 
-  it('signed record: can be verified in two steps', async () => {
+  it('can be verified in two steps', async () => {
     const checked = await checkRecord(suite.hash, name.bytes, name.key, NOW)
     if (typeof checked === 'string') throw new Error(checked)
     expect(checked.record).toEqual(name)
-    expect(await proveRecord(suite, checked)).toEqual(name)
+    expect(await verifySignature(suite, checked)).toEqual(name)
     const altered = await checkRecord(suite.hash, flipped(name.bytes, 8 * 40), name.key, NOW)
     if (typeof altered === 'string') throw new Error(altered)
-    expect(await proveRecord(suite, altered)).toBe('wrong-signature')
+    expect(await verifySignature(suite, altered)).toBe('wrong-signature')
   })
 })
 
@@ -239,7 +242,7 @@ describe.each([
   ['SHA-256', SHA2_256],
   ['BLAKE3', BLAKE3],
 ] as const)('value record with %s', (_, code) => {
-  it('value record: its key is the hash of its value', async () => {
+  it('is keyed by the hash of its value', async () => {
     const value = await makeValue(suite.hash, { value: utf8('waypost'), ttlSeconds: 60, code })
     expect(await verifyRecord(suite, value.bytes, value.key, NOW)).toEqual(value)
     expect(await judged(flipped(value.bytes, 8 * 6), value.key)).toBe('wrong-key')
@@ -253,7 +256,7 @@ describe.each([
     expect(await judged(other, value.key)).toBe('wrong-key')
   })
 
-  it('value record: can be empty, and has a size limit', async () => {
+  it('can be empty, and has a size limit', async () => {
     for (const length of [0, 65_024]) {
       const value = await makeValue(suite.hash, { value: new Uint8Array(length), ttlSeconds: 60, code })
       expect(await judged(value.bytes, value.key)).toBe('value')
@@ -262,7 +265,7 @@ describe.each([
     expect(await judged(over, name.key)).toBe('too-large')
   })
 
-  it('value record: its TTL is a minute to a week', async () => {
+  it('must have a TTL between a minute and a week', async () => {
     const lasting = async (ttlSeconds: number) => {
       const value = await makeValue(suite.hash, { value: utf8('a'), ttlSeconds, code })
       return judged(value.bytes, value.key)
@@ -275,7 +278,7 @@ describe.each([
 })
 
 describe('other records', () => {
-  it('IPNS record: has the key of its name, but its signature cannot be verified here', async () => {
+  it("derives an IPNS record's key from its name, but cannot verify its signature", async () => {
     const ipns = { name: Uint8Array.of(0, 2, 8, 1), record: utf8('signed elsewhere') }
     const key = await ipnsKey(suite.hash, ipns.name)
     expect(hex(key)).toBe(hex(await suite.hash.sha256(utf8('waypost ipns'), ipns.name)))
@@ -283,14 +286,14 @@ describe('other records', () => {
     expect(await judged(encodeIpns(ipns), name.key)).toBe('wrong-key')
   })
 
-  it('signed record: an empty one and one of zeros are malformed', async () => {
+  it('rejects an empty record and a record of zeros as malformed', async () => {
     expect(await judged(new Uint8Array(), name.key)).toBe('malformed')
     expect(await judged(new Uint8Array(100_000), name.key)).toBe('malformed')
   })
 })
 
-describe('record implementations', () => {
-  it('signed record: each implementation verifies the signatures of the others', async () => {
+describe('crypto implementations', () => {
+  it("verify each other's record signatures", async () => {
     for (const one of BACKENDS) {
       for (const other of BACKENDS) {
         const [signing, checking] = [await suiteOf(one), await suiteOf(other)]

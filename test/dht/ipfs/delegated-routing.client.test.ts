@@ -1,4 +1,5 @@
-// An unmodified IPFS client with an edge as its router. Helia's own client calls every route of Delegated Routing V1.
+// Uses an edge as the router of an unmodified IPFS client. Helia's own client calls every route of the Delegated Routing V1
+// API.
 
 import {
   type DelegatedRoutingV1HttpApiClient,
@@ -80,7 +81,7 @@ async function provides(peer: Identity, key: Uint8Array): Promise<void> {
 const digestOf = ({ ID }: { ID: CID }) => [...ID.multihash.digest]
 
 describe('IPFS client', () => {
-  it('IPFS client: finds the providers of a CID, and their addresses', async () => {
+  it('finds the providers of a CID, and their addresses', async () => {
     const key = randomKey()
     const peer = await newPeer([ADDRESS, 'https://not.a.multiaddr'], ['transport-ipfs-gateway-http'])
     await provides(peer, key)
@@ -90,7 +91,7 @@ describe('IPFS client', () => {
     expect(found?.Protocols).toEqual(['transport-ipfs-gateway-http'])
   })
 
-  it('IPFS client: can filter providers by address and protocol', async () => {
+  it('can filter providers by address and protocol', async () => {
     const key = randomKey()
     await provides(await newPeer([ADDRESS], ['transport-bitswap']), key)
     const count = async (filters: { filterAddrs?: string[]; filterProtocols?: string[] }) =>
@@ -102,12 +103,12 @@ describe('IPFS client', () => {
     expect(await count({ filterProtocols: ['unknown'] })).toBe(0)
   })
 
-  it('IPFS client: gets an empty list for unknown keys', async () => {
+  it('gets an empty list for unknown keys', async () => {
     expect(await all(router.getProviders(cidOf(randomKey())))).toEqual([])
     expect(await all(router.getPeers(cidOf(randomKey(), LIBP2P_KEY)))).toEqual([])
   })
 
-  it('IPFS client: finds a peer, and the peers nearest to a key', async () => {
+  it('finds a peer, and the peers nearest to a key', async () => {
     const peer = await newPeer([ADDRESS])
     const [found] = await all(router.getPeers(cidOf(peer.id, LIBP2P_KEY)))
     expect([digestOf(found as { ID: CID }), found?.Addrs.map(String)]).toEqual([[...peer.id], [ADDRESS]])
@@ -115,7 +116,7 @@ describe('IPFS client', () => {
     expect(digestOf(nearest as { ID: CID })).toEqual([...peer.id])
   })
 
-  it('IPFS client: gets no address of an IPFS peer, in any spelling of its id', async () => {
+  it('gets an empty list for an IPFS peer, however its id is encoded', async () => {
     const { publicKey } = await generateKeyPair('Ed25519')
     const cid = publicKey.toCID()
     for (const id of [`${cid}`, cid.toString(base36), base58btc.baseEncode(cid.multihash.bytes)]) {
@@ -124,7 +125,7 @@ describe('IPFS client', () => {
     }
   })
 
-  it('IPFS client: publishes and resolves a name, and an older record does not replace it', async () => {
+  it('publishes and resolves a name, which an older record cannot replace', async () => {
     const key = await generateKeyPair('Ed25519')
     const name = key.publicKey.toCID()
     const made = async (value: string, sequence: bigint, lifetimeMs = 3_600_000) =>
@@ -139,7 +140,7 @@ describe('IPFS client', () => {
     await expect(router.putIPNS(stranger, await made(second, 3n))).rejects.toThrow('status other than 200')
   })
 
-  it('IPFS client: gets JSON by default, and an error with a code for an invalid CID', async () => {
+  it('gets JSON by default, and an error with a code for an invalid CID', async () => {
     const asked = await fetch(`${edge.url}/routing/v1/providers/${cidOf(randomKey())}`)
     expect([asked.headers.get('Content-Type'), await asked.json()]).toEqual([
       'application/json',

@@ -1,4 +1,4 @@
-// The answers of the Delegated Routing API, compared with the OpenAPI document.
+// Checks the responses of the Delegated Routing API against the OpenAPI document.
 
 import { describe, expect, it } from 'vitest'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
@@ -12,7 +12,7 @@ describe('Delegated Routing API', () => {
     `/routing/v1/peers/${CID}`,
     '/routing/v1/providers/none',
     '/routing/v1/ipns/none',
-  ])('Delegated Routing API: answers %s as documented, as JSON and as NDJSON', async (path) => {
+  ])('answers %s as documented, as JSON and as NDJSON', async (path) => {
     for (const Accept of ['application/json', 'application/x-ndjson']) {
       const { status } = await fetchDescribed(`https://edge.example${path}`, { headers: { Accept } })
       expect(status).toBe(path.endsWith('none') ? 422 : 200)

@@ -3,9 +3,9 @@
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { createIPNSRecord, marshalIPNSRecord } from 'ipns'
 import { expect, it } from 'vitest'
-import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
-import { SHARD_NOBODY_SHARES } from '../../../protocol/dht/shard/limits.ts'
-import { rootOf } from '../../../protocol/dht/shard-name.ts'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
+import { rootOf } from '../../../protocol/dht/key-space.ts'
+import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
 import { ask, newAddress } from '../../core/gate-requests.edge.ts'
 import { deployedWith } from '../../core/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
@@ -24,15 +24,15 @@ async function newName(): Promise<(from: string, sequence?: bigint) => Promise<n
 }
 
 it(
-  'IPNS quota: an attacker fills only that of its address, and each name counts once',
+  "charges IPNS records to the sender's address, counting each name once",
   () =>
     deployedWith({ DHT_PEER_RECORDS: 1, DHT_ADDRESS_RECORDS: 2 }, async () => {
       const [attacker, victim] = [newAddress(), newAddress()]
       const statuses: number[] = []
-      for (let n = 0; n < SHARD_NOBODY_SHARES; n++) statuses.push(await (await newName())(attacker))
+      for (let n = 0; n < SHARD_ANONYMOUS_SHARES; n++) statuses.push(await (await newName())(attacker))
       const publish = await newName()
       for (const sequence of [1n, 2n, 3n]) expect(await publish(victim, sequence)).toBe(200)
-      expect(statuses).toEqual([200, 200, ...Array(SHARD_NOBODY_SHARES - 2).fill(507)])
+      expect(statuses).toEqual([200, 200, ...Array(SHARD_ANONYMOUS_SHARES - 2).fill(507)])
     }),
   60_000,
 )

@@ -1,7 +1,8 @@
-// Neighbours that lie, answer late or never stop. The nodes have the links that each test draws.
+// Tests the mesh with neighbours that lie, answer late or flood it. Each test sets up its own topology.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_ASKS_BURST, MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_REQUESTS_BURST } from '../../../protocol/dht/mesh/routing-table.ts'
 import { forgedRecord, recordOf } from './simulation/records.ts'
 import {
   answers,
@@ -15,14 +16,14 @@ import {
   VERIFY_MS,
 } from './small-mesh.ts'
 
-describe('mesh: lying neighbours', () => {
+describe('a mesh with dishonest neighbours', () => {
   function liarBetween() {
     const net = new MeshNet()
     const [a, b, holder] = ['0', '1', '1111'].map((bits) => net.joins(bits, at(bits)))
     const liar = net.joins('liar', at('11111'), true)
     net.chain(a!, b!, holder!)
     const item = recordOf(KEY, 1, false, FOREVER_MS)
-    net.gives(holder!, { kind: 'put', lookup: 1, given: 'record', key: KEY, item })
+    net.gives(holder!, { kind: 'put', lookup: 1, itemKind: 'record', key: KEY, item })
     net.unlinks(b!, holder!)
     net.passes(20_000)
     const fresh = net.joins('fresh', at('10'))
@@ -33,7 +34,7 @@ describe('mesh: lying neighbours', () => {
     return { net, a: a!, fresh, liar }
   }
 
-  it('lying neighbour: the next node detects a false record, and another path is tried', () => {
+  it('detects a forged record at the next hop, and tries another path', () => {
     const { net, a, liar } = liarBetween()
     net.finds(a, KEY)
     net.passes(2 * LINK_MS)
@@ -43,7 +44,7 @@ describe('mesh: lying neighbours', () => {
     expect(net.drops.of('unverified')).toBe(1)
   })
 
-  it('lying neighbour: a thorough lookup finds a record even if a node on the path denies it', () => {
+  it('finds a record with a thorough lookup even if a node on the path denies having it', () => {
     for (const thorough of [true, false]) {
       const { net, a, liar } = liarBetween()
       net.gives(a, { kind: 'find', lookup: 5, wanted: 'value', key: KEY, thorough })
@@ -54,7 +55,7 @@ describe('mesh: lying neighbours', () => {
     }
   })
 
-  it('lying neighbour: a record that it denies is looked for on other paths', () => {
+  it('looks on other paths for a record that a neighbour denies having', () => {
     const net = new MeshNet()
     const looker = net.joins('looker', at('0'))
     const liars = Array.from({ length: 7 }, (_, i) =>
@@ -80,7 +81,7 @@ describe('mesh: lying neighbours', () => {
     expect(net.result(looker)?.items).toHaveLength(1)
   })
 
-  it("lying neighbour: an answer without a request, or to another node's request, is dropped", () => {
+  it("drops an unsolicited answer, and an answer to another node's request", () => {
     const { net, a, fresh, liar } = liarBetween()
     net.finds(a, KEY)
     net.passes(2 * LINK_MS)
@@ -92,7 +93,7 @@ describe('mesh: lying neighbours', () => {
     expect(net.result(a)?.items).toHaveLength(1)
   })
 
-  it('lying neighbour: a path can claim only a limited number of copies', () => {
+  it('limits the number of copies that one path can claim', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const liar = net.joins('liar', at('1'), true)
@@ -104,14 +105,14 @@ describe('mesh: lying neighbours', () => {
     expect(net.result(node)?.copies).toBe(6) // our own and five others
   })
 
-  function storedBy(given: 'record' | 'provided') {
+  function storedBy(itemKind: 'record' | 'provided') {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const [asked, last] = [net.joins('asked', at('01'), true), net.joins('last', at('001'))]
     const liars = Array.from({ length: 7 }, (_, i) => net.joins(`liar ${i}`, at(`1${'1'.repeat(i)}`), true))
     for (const other of [asked, last, ...liars]) net.links(node, other)
     const item = recordOf(KEY, 1, true, FOREVER_MS)
-    net.gives(node, { kind: 'put', lookup: 1, given, key: KEY, item })
+    net.gives(node, { kind: 'put', lookup: 1, itemKind, key: KEY, item })
     net.passes(2 * LINK_MS)
     // Four nodes are asked at first, and one more after each of the first three answers. After the fourth answer, there
     // are enough copies.
@@ -120,15 +121,15 @@ describe('mesh: lying neighbours', () => {
       net.passes(2 * LINK_MS)
     }
     expect(net.asked(asked).map(({ ask }) => ask.kind)).toEqual([
-      given === 'record' ? 'findValue' : 'getProviders',
+      itemKind === 'record' ? 'findValue' : 'getProviders',
     ])
     expect([last.machine?.held, net.result(node)]).toEqual([0, undefined])
     return { net, node, asked, last, item }
   }
 
-  it('lying neighbour: a false confirmation is detected by reading the record, and other nodes store it', () => {
-    for (const given of ['record', 'provided'] as const) {
-      const { net, node, asked, last } = storedBy(given)
+  it('detects a false acknowledgement by reading the record back, and stores it elsewhere', () => {
+    for (const itemKind of ['record', 'provided'] as const) {
+      const { net, node, asked, last } = storedBy(itemKind)
       answers(net, asked, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
@@ -136,12 +137,12 @@ describe('mesh: lying neighbours', () => {
     }
   })
 
-  it('lying neighbour: copies are not counted if reading returns another record, or no answer', () => {
-    for (const given of ['record', 'provided'] as const) {
-      const { net, asked, last } = storedBy(given)
+  it('discounts copies if the read-back returns a different record or no answer', () => {
+    for (const itemKind of ['record', 'provided'] as const) {
+      const { net, asked, last } = storedBy(itemKind)
       const bytes = forgedRecord(KEY)
       answers(net, asked, (token) =>
-        given === 'record'
+        itemKind === 'record'
           ? { kind: 'record', token, hops: 0, bytes }
           : { kind: 'providers', token, hops: 0, provided: [bytes] },
       )
@@ -153,12 +154,12 @@ describe('mesh: lying neighbours', () => {
     expect([last.machine?.held, net.result(node)?.copies]).toEqual([1, 11])
   })
 
-  it('honest neighbour: copies are counted if reading returns exactly the same bytes', () => {
-    for (const given of ['record', 'provided'] as const) {
-      const { net, node, asked, last, item } = storedBy(given)
+  it('counts copies if the read-back returns exactly the same bytes', () => {
+    for (const itemKind of ['record', 'provided'] as const) {
+      const { net, node, asked, last, item } = storedBy(itemKind)
       const { bytes } = item
       answers(net, asked, (token) =>
-        given === 'record'
+        itemKind === 'record'
           ? { kind: 'record', token, hops: 0, bytes }
           : { kind: 'providers', token, hops: 0, provided: [forgedRecord(KEY), bytes] },
       )
@@ -167,7 +168,7 @@ describe('mesh: lying neighbours', () => {
     }
   })
 
-  it('lying neighbour: nodes forward no higher number of copies than the links that were left', () => {
+  it('caps a relayed number of copies at the number of hops that were left', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const [asker, liar] = ['01', '1'].map((bits) => net.joins(bits, at(bits), true)) as [Member, Member]
@@ -182,7 +183,7 @@ describe('mesh: lying neighbours', () => {
     expect(asker.heard.at(-1)?.message).toEqual({ kind: 'stored', token: 4, hops: 1, copies: 4 })
   })
 
-  it('lying neighbour: an answer in the name of another neighbour is dropped', () => {
+  it('drops an answer that is sent on behalf of another neighbour', () => {
     const { net, a, fresh, liar } = liarBetween()
     const other = net.joins('other', at('100'), true)
     net.links(fresh, other)
@@ -194,7 +195,7 @@ describe('mesh: lying neighbours', () => {
     expect([net.drops.of('unexpected'), net.result(a)]).toEqual([1, undefined])
   })
 
-  it('lying neighbour: a false record is not stored, and not forwarded', () => {
+  it('neither stores nor forwards a forged record', () => {
     const net = new MeshNet()
     const [node, next] = chainOf(net, 2)
     const liar = net.joins('liar', at('01'), true)
@@ -217,7 +218,7 @@ describe('mesh: lying neighbours', () => {
     expect([node!.machine!.held, next!.machine!.held, net.drops.of('unverified')]).toEqual([0, 0, 1])
   })
 
-  it('late neighbour: its answer is counted as late, not as false', () => {
+  it('counts a late answer as late rather than as forged', () => {
     const { net, a, liar } = liarBetween()
     net.finds(a, KEY)
     net.passes(2 * LINK_MS)
@@ -229,8 +230,8 @@ describe('mesh: lying neighbours', () => {
   })
 })
 
-describe('mesh: floods', () => {
-  it('mesh flood: too many requests are refused as busy, and accepted again later', () => {
+describe('a flooded mesh node', () => {
+  it('refuses excess requests as busy, and accepts them again later', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('1'))
     const flooder = net.joins('flooder', at('0'), true)
@@ -248,7 +249,7 @@ describe('mesh: floods', () => {
         net.says(flooder, node, { kind: 'findValue', ...ask, bytes: new Uint8Array() })
       }
     }
-    asks(MESH_ASKS_BURST + 30, 0n)
+    asks(MESH_REQUESTS_BURST + 30, 0n)
     net.passes(2 * LINK_MS)
     const refused = () => flooder.heard.filter(({ message }) => message.kind === 'refused').length
     expect([refused(), net.drops.of('rate-limited')]).toEqual([30, 30])
@@ -258,7 +259,7 @@ describe('mesh: floods', () => {
     expect(refused()).toBe(30)
   })
 
-  it('mesh flood: messages above the limit are not decoded', () => {
+  it('does not decode messages above the rate limit', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('1'))
     const flooder = net.joins('flooder', at('0'), true)

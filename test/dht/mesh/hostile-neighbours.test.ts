@@ -1,10 +1,11 @@
-// A mesh node whose neighbours send anything at any time. It never throws or loops, ends each lookup once, and stays
-// within its limits. After they fall silent, it has no timers left.
+// Fuzzes a mesh node with arbitrary messages from its neighbours. The node must never throw or loop, must finish each lookup
+// exactly once, and must stay within its limits. Once the neighbours go quiet, it must have no timers left.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_LOOKUP_MS, MESH_NEIGHBOURS_MAX } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_LOOKUP_MS } from '../../../protocol/dht/mesh/lookup.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { encodeMesh, type MeshMessage, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
+import { MESH_NEIGHBOURS_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
 import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import { Random } from '../../sim/random.ts'
 import { forgedRecord, recordOf } from './simulation/records.ts'
@@ -49,13 +50,13 @@ class Mob {
 
   passes(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (let wakes = 0; ; wakes++) {
+    for (let onWake = 0; ; onWake++) {
       const atMs = this.node.wakeAtMs
       if (atMs === undefined || atMs > untilMs) break
-      if (wakes > 10_000) throw new Error(`wakes in circles at ${atMs}`)
+      if (onWake > 10_000) throw new Error(`onWake in circles at ${atMs}`)
       this.nowMs = Math.max(this.nowMs, atMs)
       this.gives({ kind: 'wake' })
-      if (this.node.wakeAtMs === atMs && wakes > 100) throw new Error(`a wake at ${atMs} moves nothing`)
+      if (this.node.wakeAtMs === atMs && onWake > 100) throw new Error(`a wake at ${atMs} moves nothing`)
     }
     this.nowMs = untilMs
   }
@@ -83,19 +84,19 @@ class Mob {
         this.#begins((lookup) => ({
           kind: 'put',
           lookup,
-          given: random.pick(['record', 'provided']),
+          itemKind: random.pick(['record', 'provided']),
           key,
           item: this.#item(key),
         })),
-      () => this.gives({ kind: 'publish', given: 'record', key, item: this.#item(key) }),
+      () => this.gives({ kind: 'publish', itemKind: 'record', key, item: this.#item(key) }),
       () => this.gives({ kind: 'retract', key }),
-      () => this.verifies(),
-      () => this.verifies(),
+      () => this.startVerification(),
+      () => this.startVerification(),
       () => this.passes(random.exponential(300)),
     ])()
   }
 
-  verifies(): void {
+  startVerification(): void {
     const task = this.tasks.shift()
     if (task === undefined) return
     const item = this.random.chance(0.7) ? this.#item(task.key) : undefined
@@ -163,20 +164,20 @@ class Mob {
 }
 
 describe('mesh node among hostile neighbours', () => {
-  it('mesh node: survives random messages of its neighbours', { tags: ['slow'] }, () => {
-    let carried = 0
+  it('survives random messages from its neighbours', { tags: ['slow'] }, () => {
+    let forwarded = 0
     for (let seed = 1; seed <= 40; seed++) {
       const mob = new Mob(seed)
       try {
         for (let step = 0; step < 400; step++) mob.does()
         // The neighbours fall silent. All verifications end, and then all lookups.
         for (const key of mob.keys) mob.gives({ kind: 'retract', key })
-        while (mob.tasks.length > 0) mob.verifies()
+        while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)
-        while (mob.tasks.length > 0) mob.verifies()
+        while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)
         expect(mob.done).toEqual(mob.begun)
-        carried += mob.tokens.length
+        forwarded += mob.tokens.length
         // The only timer that may be left is the one that reports wanted links.
         for (const neighbour of mob.linked) mob.gives({ kind: 'unlinked', neighbour })
         const atMs = mob.node.wakeAtMs
@@ -186,10 +187,10 @@ describe('mesh node among hostile neighbours', () => {
         throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, { cause: error })
       }
     }
-    expect(carried).toBeGreaterThan(40 * 100)
+    expect(forwarded).toBeGreaterThan(40 * 100)
   })
 
-  it('mesh node: refuses invalid input of its host', () => {
+  it('rejects invalid input from its host', () => {
     const random = () => 0.5
     expect(() => new MeshNode({ self: new Uint8Array(31), random })).toThrow(RangeError)
     const node = new MeshNode({ self: new Uint8Array(32), random })

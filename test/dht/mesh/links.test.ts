@@ -1,10 +1,11 @@
-// Links that open and close: which ones stay in a full bucket, which neighbours are pinged, and which links the host
-// should make.
+// Tests what happens as links open and close: which neighbours stay in a full bucket, which are pinged, and which links the
+// host is asked to make.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import { MESH_BUCKET_MAX, MESH_PONG_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PONG_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/links.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { encodeMesh, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
+import { MESH_BUCKET_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
 import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import { Random } from '../../sim/random.ts'
 import { at } from './small-mesh.ts'
@@ -31,13 +32,13 @@ function pingIn(effects: readonly MeshEffect[]): { readonly neighbour: number; r
   throw new Error('nobody was pinged')
 }
 
-describe('mesh links: full bucket', () => {
+describe('a full bucket', () => {
   const NEWCOMER = 100
   beforeEach(() => {
     for (let i = 0; i < MESH_BUCKET_MAX; i++) links(i, 0, i === 4 ? 0 : 10)
   })
 
-  it('full bucket: keeps the neighbour that was silent longest if it answers, and the newcomer is spare', () => {
+  it('keeps its least recently seen neighbour if it answers a ping, and releases the newcomer', () => {
     const { neighbour, token } = pingIn(links(NEWCOMER, 0, 1_000))
     expect(neighbour).toBe(4)
     const bytes = encodeMesh({ kind: 'pong', token })
@@ -50,7 +51,7 @@ describe('mesh links: full bucket', () => {
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
   })
 
-  it('full bucket: replaces the neighbour that was silent longest if it does not answer', () => {
+  it('replaces its least recently seen neighbour if it does not answer a ping', () => {
     pingIn(links(NEWCOMER, 0, 1_000))
     expect(gives({ kind: 'wake' }, 999 + MESH_PONG_MS)).toEqual([])
     expect(gives({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([{ kind: 'spare', neighbour: 4 }])
@@ -63,14 +64,14 @@ describe('mesh links: full bucket', () => {
     ])
   })
 
-  it('full bucket: accepts the newcomer at once if the other neighbour leaves meanwhile', () => {
+  it('accepts the newcomer at once if the other neighbour leaves meanwhile', () => {
     links(NEWCOMER, 0, 1_000)
     gives({ kind: 'unlinked', neighbour: 4 }, 1_500)
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
     expect(gives({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
   })
 
-  it('full bucket: refuses a second newcomer, and changes nothing if the first one leaves', () => {
+  it('refuses a second newcomer, and changes nothing if the first one leaves', () => {
     links(NEWCOMER, 0, 1_000)
     expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
     gives({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
@@ -79,10 +80,10 @@ describe('mesh links: full bucket', () => {
   })
 })
 
-describe('mesh links: wanted links', () => {
+describe('wanted links', () => {
   const wanted = (effects: readonly MeshEffect[]) => effects.filter(({ kind }) => kind === 'wanted')
 
-  it('wanted links: are reported to the host at once, then every half minute at most', () => {
+  it('are reported to the host at once, then every half minute at most', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
     expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([
@@ -95,7 +96,7 @@ describe('mesh links: wanted links', () => {
     ])
   })
 
-  it('wanted links: are not reported while every bucket has a node', () => {
+  it('are not reported while every bucket has a node', () => {
     for (const [i, bucket] of [0, 1, 2, 3, 3, 3, 3].entries()) links(i, bucket, 0)
     expect(gives({ kind: 'wake' }, 100_000)).toEqual([])
     expect(node.wakeAtMs).toBeUndefined()

@@ -1,4 +1,4 @@
-// The long runs of the mesh: each scenario of the simulator with any number of peers. ../sim/README.md has the results.
+// Long runs of each mesh simulator scenario, with any number of peers. test/sim/README.md has the results.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { runScenario, SCENARIOS } from './simulation/report.ts'

@@ -1,4 +1,4 @@
-// The mesh between browsers: after the edge is killed, names are still found over direct links.
+// Tests the mesh between real browsers, where names must still resolve over direct links after the edge is killed.
 
 // @module-tag slow
 
@@ -48,7 +48,7 @@ const resolves = ({ page }: PageClient, owner: PageClient) =>
     owner.id,
   )
 
-it('mesh: browsers publish and resolve names without an edge', async () => {
+it('lets browsers publish and resolve names without an edge', async () => {
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
   await Promise.all(peers.map((peer) => peer.joins(edge.url, 'mesh')))
@@ -68,7 +68,7 @@ it('mesh: browsers publish and resolve names without an edge', async () => {
   expect(await resolves(carol, alice)).toMatchObject({ value: 'the second', sequence: 2n })
 })
 
-it('mesh: browsers of different rooms are neighbours, but unreachable for the application', async () => {
+it('makes browsers in different rooms neighbours, without exposing them to the application', async () => {
   await edge.up()
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]

@@ -1,4 +1,4 @@
-// The mesh between clients: peers answer queries of the DHT when the edge does not.
+// Tests the mesh between clients, whose peers answer DHT queries when the edge does not.
 
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { openSuite } from '../../../client/core/identity/identity.ts'
@@ -19,7 +19,7 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-// Node has no direct links. So the edge relays all the time, and only its DHT is unreachable while `away` is true.
+// These clients have no direct links, so the edge keeps relaying. Only its DHT is unreachable while `away` is true.
 beforeEach(() => {
   globalThis.fetch = (input, init) => {
     const url = String(input instanceof Request ? input.url : input)
@@ -47,7 +47,7 @@ async function hasNeighbours(peer: DhtPeer, count: number): Promise<void> {
 }
 
 describe('mesh while the DHT of the edge is unreachable', () => {
-  it('mesh: resolves a name that was published before, also for peers that never asked for it', async () => {
+  it('resolves a previously published name, even for peers that never looked it up', async () => {
     const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
     await alice.dht.publish('news', 'the first')
     // A neighbour stores it.
@@ -57,7 +57,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     expect((await carol.dht.resolve(alice.id, 'news')).value).toBe('the first')
   })
 
-  it('mesh: stores names and values without the edge', async () => {
+  it('stores names and values without the edge', async () => {
     const [alice, bob] = (await neighbours(3)) as [DhtPeer, DhtPeer]
     away = true
     await alice.dht.publish('news', 'by peers alone')
@@ -67,7 +67,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     expect(await bob.dht.get(cid)).toEqual(bytes)
   })
 
-  it('mesh: finds providers without the edge', async () => {
+  it('finds providers without the edge', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     away = true
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
@@ -75,7 +75,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     await expect.poll(async () => (await bob.dht.providers(cid)).map(({ peer }) => peer)).toEqual([alice.id])
   })
 
-  it('mesh: answers `not-found`, while a client without neighbours gets `edge-unreachable`', async () => {
+  it('answers `not-found`, while a client without neighbours gets `edge-unreachable`', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     const alone = await openPeer(edge.url)
     away = true
@@ -85,7 +85,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
 })
 
 describe('mesh neighbours', () => {
-  it('mesh: a neighbour that leaves is removed', async () => {
+  it('are removed when they leave', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     await bob.waypost.close()
     await hasNeighbours(alice, 0)
@@ -94,7 +94,7 @@ describe('mesh neighbours', () => {
 
 describe('DHT search without a result', () => {
   const nothing: DhtAnswer = { kind: 'nothing' }
-  /** Returns for each query to the mesh whether it was thorough. */
+  /** Returns, for each query sent to the mesh, whether it was thorough. */
   const askMesh = async (edge: DhtAnswer | undefined, mesh: DhtAnswer | undefined, isThorough = false) => {
     const asked: boolean[] = []
     const sources = {
@@ -113,7 +113,7 @@ describe('DHT search without a result', () => {
     return asked
   }
 
-  it('DHT search: is repeated thoroughly in the mesh, unless the edge also has no result', async () => {
+  it('is repeated thoroughly in the mesh, unless the edge confirms that there is nothing', async () => {
     expect(await askMesh(undefined, nothing)).toEqual([false, true])
     expect(await askMesh({ kind: 'refused', reason: 'busy', retryAfterMs: 0 }, nothing)).toEqual([
       false,
@@ -123,7 +123,7 @@ describe('DHT search without a result', () => {
     expect(await askMesh(undefined, undefined)).toEqual([false])
   })
 
-  it('DHT search: is thorough from the start if the application wants it', async () => {
+  it('is thorough from the start if the application wants it', async () => {
     expect(await askMesh(nothing, nothing, true)).toEqual([true])
   })
 })

@@ -2,7 +2,7 @@
 // `npm run test:long -- mesh` simulates 10,000 peers. ../sim/README.md has the results.
 
 import { describe, expect, it } from 'vitest'
-import { compareDistance, sharedBits } from '../../../protocol/dht/shard-name.ts'
+import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
 import { Random } from '../../sim/random.ts'
 import { type ExperimentOptions, experiment } from './simulation/experiment.ts'
 import { SCENARIOS } from './simulation/report.ts'
@@ -13,7 +13,7 @@ const play = (seed: number | string, scenario: string, over: Partial<ExperimentO
   experiment({ ...SCENARIOS[scenario], ...SMALL, seed, ...over })
 
 describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
-  it('mesh simulation: finds records while peers come and go', { tags: ['slow'] }, () => {
+  it('finds records while peers come and go', { tags: ['slow'] }, () => {
     const { ours, textbook, newestShare, meanLinks, meanCopies, successByTime } = play(1, 'churn')
     expect(ours.lookups).toBeGreaterThan(240)
     expect(ours.successShare).toBeGreaterThanOrEqual(0.99)
@@ -29,13 +29,13 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
     expect(textbook.p50Ms).toBeLessThan(ours.p50Ms)
   })
 
-  it('mesh simulation: finds records after the edge has failed', () => {
+  it('finds records after the edge has failed', () => {
     const { ours, peersAtEnd } = play(2, 'edge-away', { minutes: 8 })
     expect(peersAtEnd).toBeLessThan(850)
     expect(ours.successShare).toBeGreaterThanOrEqual(0.97)
   })
 
-  it('mesh simulation: among a fifth of liars, several paths find records, and one path often does not', () => {
+  it('finds records over several paths when a fifth of the nodes lie, where one path often fails', () => {
     const many = play(1, 'lies')
     expect(many.ours.successShare).toBeGreaterThanOrEqual(0.97)
     expect(many.drops.unverified).toBeGreaterThan(20)
@@ -43,7 +43,7 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
     expect(one.ours.successShare).toBeLessThan(many.ours.successShare - 0.03)
   })
 
-  it('mesh simulation: is the same for one seed, and different for another', () => {
+  it('gives the same result for the same seed, and a different one for another', () => {
     const tiny = { peers: 200, records: 10, lookups: 30, minutes: 2 }
     const [first, again, other] = [
       play('a', 'drops', tiny),
@@ -59,7 +59,7 @@ describe('simulated sessions', () => {
   const options = { arrivalsMs: 3_600_000, maliciousShare: 0.2, sybilsNear: [], sybilsOfEach: 0, churn: true }
   const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
 
-  it('simulated sessions: their number is constant, a third last longer than an hour, and a fifth are malicious', () => {
+  it('keep a constant population, in which a third last over an hour and a fifth are malicious', () => {
     const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length
     for (const ms of [0, 600_000, 3_000_000]) expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
     const stayed = lives.all.filter(({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000).length
@@ -71,7 +71,7 @@ describe('simulated sessions', () => {
     expect(Math.abs(shorter - 0.5)).toBeLessThan(0.03)
   })
 
-  it('simulated sessions: the search by prefix and by distance equals a full search', () => {
+  it('are searched by prefix and by distance with the same result as a full scan', () => {
     const random = new Random('places')
     for (let i = 0; i < 50; i++) {
       const place = random.bytes(32)

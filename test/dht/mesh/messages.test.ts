@@ -1,19 +1,16 @@
-// The messages of the mesh. The examples in its README are executed. Each message has one encoding, and all other bytes
-// are refused.
+// Tests the mesh's wire format by executing the examples in its README. Every message has exactly one valid encoding.
 
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
+  encodeMesh,
   MESH_FRAME,
   MESH_HELLO,
   MESH_REFUSAL,
-  type MeshRefusal,
-} from '../../../protocol/dht/mesh/frame-types.ts'
-import {
-  type AskKind,
-  encodeMesh,
   type MeshMessage,
+  type MeshRefusal,
+  type RequestKind,
   tryDecodeMesh,
 } from '../../../protocol/dht/mesh/messages.ts'
 import { u8, u32 } from '../../core/wire/arbitrary.ts'
@@ -44,7 +41,7 @@ const exactly = (length: number) => fc.uint8Array({ minLength: length, maxLength
 const upTo = (max: number) => fc.integer({ min: 0, max })
 const some = fc.uint8Array({ minLength: 1, maxLength: 60 })
 const plain = { noNullPrototype: true }
-const ask = (kind: AskKind, bytes: fc.Arbitrary<Uint8Array>) =>
+const ask = (kind: RequestKind, bytes: fc.Arbitrary<Uint8Array>) =>
   fc.record(
     {
       kind: fc.constant(kind),
@@ -90,13 +87,13 @@ describe('README of the mesh', () => {
     },
   )
 
-  it('README of the mesh: shows every message and every reason of a refusal', () => {
+  it('shows every message and every reason of a refusal', () => {
     expect(new Set(blocks('mesh').map(({ words }) => words[1]))).toEqual(new Set(Object.keys(MESH_FRAME)))
     const reasons = (tablesUnder(page).get('refused') ?? []).map(([code, name]) => [name, Number(code)])
     expect(Object.fromEntries(reasons)).toEqual(MESH_REFUSAL)
   })
 
-  it('README of the mesh: its malformed examples are refused', () => {
+  it('has malformed examples that the decoder rejects', () => {
     const lines = blocks('malformed').flatMap(({ lines }) => lines)
     expect(lines.length).toBeGreaterThan(10)
     for (const line of lines) expect(tryDecodeMesh(columns(line).bytes), line).toBeUndefined()
@@ -104,7 +101,7 @@ describe('README of the mesh', () => {
 })
 
 describe('mesh message', () => {
-  it('mesh message: decodes to what was encoded', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(anyMessage, (message) => {
         expect(tryDecodeMesh(encodeMesh(message))).toEqual(message)
@@ -112,7 +109,7 @@ describe('mesh message', () => {
     )
   })
 
-  it('mesh message: an altered or cut one is refused, or is another valid one', () => {
+  it('is either rejected or read as another valid message when altered or truncated', () => {
     fc.assert(
       fc.property(
         anyMessage,
@@ -131,7 +128,7 @@ describe('mesh message', () => {
     )
   })
 
-  it('mesh message: is refused if its record is too long', () => {
+  it('is refused if its record is too long', () => {
     const head = hex('d9 00000001 00')
     const message = (length: number) => {
       const bytes = new Uint8Array(head.length + length)
@@ -144,7 +141,7 @@ describe('mesh message', () => {
 })
 
 describe('mesh message types', () => {
-  it('mesh message types: have different numbers', () => {
+  it('have different numbers', () => {
     expect(new Set([MESH_HELLO, ...Object.values(MESH_FRAME)]).size).toBe(13)
   })
 })

@@ -1,15 +1,15 @@
-// Which peers are neighbours in the mesh, tested with the client's own code. A neighbour has a link, and a node id with
-// a valid proof of work.
+// Tests which peers the client accepts as mesh neighbours. A neighbour needs a link and a node id with a valid proof of work.
 
 import { describe, expect, it } from 'vitest'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
-import { encodeHello, ownNode } from '../../../client/dht/mesh/node-id.ts'
+import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
+import * as t from '../../../protocol/core/base/codec.ts'
 import { deviceClock } from '../../support/device-clock.ts'
 
-/** Returns the mesh of a client, and functions that play another peer. */
+/** Returns a client's mesh, along with functions that act as another peer. */
 async function neighbour() {
   const suite = await openSuite()
   const [{ identity }, { identity: peer }] = [await newIdentity(suite), await newIdentity(suite)]
@@ -34,7 +34,7 @@ async function neighbour() {
   }
   const mesh = new Mesh(host as FeatureHost, () => Promise.reject(new Error('this host makes no links')))
   await mesh.begin()
-  const { claim } = await ownNode(
+  const { claim } = await localNode(
     { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
     Date.now(),
     noEnd(),
@@ -46,19 +46,19 @@ async function neighbour() {
       mesh.peerChanged(peer.id, isReached)
       said.length = 0 // It greeted the peer. Only answers count here.
     },
-    /** The peer greets us and wants an answer. Resolves when its node id was checked and the mesh has reacted. */
+    /** Sends a hello that asks for a reply. Resolves once the mesh has checked the node id and reacted. */
     greets: () =>
       new Promise<void>((resolve) => {
         heard = resolve
-        mesh.hear(peer.id, encodeHello({ wantsAnswer: true, claim }))
+        mesh.onMessage(peer.id, t.encode(HELLO, { wantsAnswer: true, claim }))
       }),
   }
 }
 
 const noEnd = () => new AbortController().signal
 
-describe('mesh neighbour', () => {
-  it('mesh neighbour: a peer that greets is one while it has a link', async () => {
+describe('a peer that sends a mesh hello', () => {
+  it('is a neighbour for as long as it has a link', async () => {
     const { mesh, said, linked, greets } = await neighbour()
     linked(true)
     await greets()
@@ -67,7 +67,7 @@ describe('mesh neighbour', () => {
     expect(mesh.status.neighbours).toBe(0)
   })
 
-  it('mesh neighbour: a peer that leaves while its node id is checked does not become one', async () => {
+  it('does not become a neighbour if it leaves while its node id is being checked', async () => {
     const { mesh, said, linked, greets } = await neighbour()
     linked(true)
     const checked = greets()

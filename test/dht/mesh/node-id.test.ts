@@ -1,4 +1,4 @@
-// The id of a mesh node. It needs a proof of work, and is valid for one peer and for a limited time.
+// Tests mesh node ids, which need a proof of work and are valid only for one peer and for a limited time.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -6,8 +6,8 @@ import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../../protocol/dht/limits.ts'
-import { checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import { DHT_AHEAD_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../../protocol/dht/limits.ts'
+import { DHT_NODE_ERA_MS, checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
@@ -16,7 +16,7 @@ const NOW = 1_800_000_000_000
 const ERA = 2_976
 const ANN = Uint8Array.from({ length: 32 }, (_, i) => i)
 const BOB = ANN.toReversed()
-/** Less work than for a real id, which takes a second. */
+/** A lower difficulty than that of a real id, which takes a second to generate. */
 const BITS = 10
 /** The first proof of work of ANN in ERA with a difficulty of DHT_NODE_PROOF_OF_WORK_BITS. */
 const PROOF_OF_ANN = Uint8Array.of(0, 21, 90, 134)
@@ -36,14 +36,14 @@ const placed = (peer: Uint8Array, claim: NodeClaim, nowMs = NOW, bits = BITS) =>
   checkNode(suite.hash, peer, claim, nowMs, bits)
 
 describe('era of a node id', () => {
-  it('era: is the number of weeks since 1970', () => {
+  it('is the number of weeks since 1970', () => {
     expect(eraOf(0)).toBe(0)
     expect(eraOf(DHT_NODE_ERA_MS - 1)).toBe(0)
     expect(eraOf(DHT_NODE_ERA_MS)).toBe(1)
     expect(eraOf(NOW)).toBe(ERA)
   })
 
-  it('era: is valid in its own week and the next one, and ten minutes before', () => {
+  it('is valid in its own week and the next one, and ten minutes before', () => {
     const begins = ERA * DHT_NODE_ERA_MS
     expect(isEra(ERA, begins - DHT_AHEAD_MS - 1)).toBe(false)
     expect(isEra(ERA, begins - DHT_AHEAD_MS)).toBe(true)
@@ -54,7 +54,7 @@ describe('era of a node id', () => {
 })
 
 describe('node id', () => {
-  it('node id: is the hash of peer, era and proof of work, and the proof of work is a proof of work', async () => {
+  it('is the hash of the peer, the era and the proof of work', async () => {
     const claim = await found(ANN)
     const era = Uint8Array.of(0, 0, 0x0b, 0xa0)
     const id = await suite.hash.sha256(utf8('waypost node'), ANN, era, claim.proofOfWork)
@@ -65,7 +65,7 @@ describe('node id', () => {
     expect(leadingZeros(work)).toBeGreaterThanOrEqual(BITS)
   })
 
-  it('node id: a proof of work of the real difficulty is accepted, and an easier one is refused', async () => {
+  it('accepts a proof of work at the real difficulty, and rejects an easier one', async () => {
     const claim = { era: ERA, proofOfWork: PROOF_OF_ANN }
     const id = await checkNode(suite.hash, ANN, claim, NOW)
     expect(id && hex(id)).toMatchInlineSnapshot(
@@ -75,7 +75,7 @@ describe('node id', () => {
     expect(await checkNode(suite.hash, ANN, await found(ANN), NOW)).toBeUndefined()
   })
 
-  it('node id: is valid only for its own peer, era and proof of work', async () => {
+  it('is valid only for its own peer, era and proof of work', async () => {
     // With ten bits, one wrong claim in a thousand would pass by chance. With sixteen, these do not.
     const claim = await found(ANN, ERA, 16)
     const isPlaced = async (peer: Uint8Array, other: NodeClaim, nowMs = NOW) =>
@@ -95,7 +95,7 @@ describe('node id', () => {
     expect(hex((await placed(ANN, next)) ?? ANN)).not.toBe(hex((await placed(ANN, claim)) ?? ANN))
   })
 
-  it('node id: a random proof of work is refused', async () => {
+  it('rejects a random nonce', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 8 }), async (proofOfWork) => {
         expect(await placed(ANN, { era: ERA, proofOfWork }, NOW, 32)).toBeUndefined()
@@ -104,7 +104,7 @@ describe('node id', () => {
     )
   })
 
-  it('node id: is the same in every implementation', async () => {
+  it('is the same in every implementation', async () => {
     const claim = await found(ANN)
     const pure = await suiteOf('pure')
     expect(await checkNode(pure.hash, ANN, claim, NOW, BITS)).toEqual(await placed(ANN, claim))

@@ -1,27 +1,29 @@
-// The parts of a mesh node: distance, routing table, stored records, lookups that were seen, timeouts and republishing.
+// Unit tests for the parts of a mesh node: distance, routing table, record store, loop detection, timeouts and republishing.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { byDistance } from '../../../protocol/dht/mesh/distance.ts'
+import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
+import { MESH_PROVIDERS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import {
-  MESH_BUCKET_MAX,
+  MESH_HEDGE_MS_MAX,
+  MESH_HEDGE_MS_MIN,
+  MESH_REPUBLISH_MS,
+  MeshRepublisher,
+  PathTimeout,
+} from '../../../protocol/dht/mesh/lookups.ts'
+import {
   MESH_HELD_BYTES_MAX,
   MESH_HELD_RECORDS_MAX,
+  RecordStore,
+} from '../../../protocol/dht/mesh/record-store.ts'
+import { ForwardedLookups, MESH_SEEN_MAX } from '../../../protocol/dht/mesh/router.ts'
+import {
+  MESH_BUCKET_MAX,
   MESH_NEIGHBOURS_MAX,
-  MESH_PATIENCE_MS_MAX,
-  MESH_PATIENCE_MS_MIN,
-  MESH_PROVIDERS_MAX,
-  MESH_REPUBLISH_MS,
-  MESH_SEEN_MAX,
-} from '../../../protocol/dht/mesh/limits.ts'
-import { PathTimeout } from '../../../protocol/dht/mesh/lookups.ts'
-import { RecordStore } from '../../../protocol/dht/mesh/record-store.ts'
-import { MeshRepublisher } from '../../../protocol/dht/mesh/republisher.ts'
-import { ForwardedLookups } from '../../../protocol/dht/mesh/router.ts'
-import { RoutingTable } from '../../../protocol/dht/mesh/routing-table.ts'
-import type { Checked } from '../../../protocol/dht/mesh/types.ts'
+  RoutingTable,
+} from '../../../protocol/dht/mesh/routing-table.ts'
+import { byDistance, type VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { compareVersions } from '../../../protocol/dht/records/precedence.ts'
-import { compareDistance, sharedBits } from '../../../protocol/dht/shard-name.ts'
 import { Random } from '../../sim/random.ts'
 
 const place = fc.uint8Array({ minLength: 32, maxLength: 32 })
@@ -40,7 +42,7 @@ function sharing(bits: number): Uint8Array {
   return node
 }
 
-function item(over: Partial<Checked> = {}): Checked {
+function item(over: Partial<VerifiedItem> = {}): VerifiedItem {
   const bytes = new Uint8Array(100)
   return {
     bytes,
@@ -54,7 +56,7 @@ function item(over: Partial<Checked> = {}): Checked {
 }
 
 describe('distance', () => {
-  it('distance: is the XOR of two ids', () => {
+  it('is the XOR of two ids', () => {
     fc.assert(
       fc.property(place, place, place, (a, b, key) => {
         expect(compareDistance(a, b, key) < 0).toBe(distance(a, key) < distance(b, key))
@@ -63,7 +65,7 @@ describe('distance', () => {
     )
   })
 
-  it('distance: the bucket of an id is the number of shared bits', () => {
+  it('puts an id in the bucket given by the number of shared leading bits', () => {
     for (const bits of [0, 1, 7, 8, 15, 16, 100, 255]) expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
     expect(sharedBits(ORIGIN, ORIGIN.slice())).toBe(256)
     fc.assert(
@@ -76,7 +78,7 @@ describe('distance', () => {
 })
 
 describe('routing table', () => {
-  it('routing table: has twenty entries in each bucket, and names the one that was silent longest', () => {
+  it('holds twenty entries per bucket, and reports the least recently seen when it is full', () => {
     const table = new RoutingTable(ORIGIN)
     for (let i = 0; i < MESH_BUCKET_MAX; i++)
       expect(table.add(i, sharing(0), undefined, i === 7 ? 0 : 10).kind).toBe('added')
@@ -89,14 +91,14 @@ describe('routing table', () => {
     expect(table.add(102, sharing(0), undefined, 20).kind).toBe('added')
   })
 
-  it('routing table: has a limited number of entries in total', () => {
+  it('has a limited number of entries in total', () => {
     const table = new RoutingTable(ORIGIN)
     for (let i = 0; i < MESH_NEIGHBOURS_MAX; i++) table.add(i, sharing(i % 8), undefined, 0)
     expect(table.add(1_000, sharing(9), undefined, 0)).toEqual({ kind: 'full', oldest: undefined })
     expect(table.size).toBe(MESH_NEIGHBOURS_MAX)
   })
 
-  it('routing table: returns the neighbour nearest to a key, and a faulty one only if there is no other', () => {
+  it('returns the neighbour nearest to a key, and a faulty one only if there is no other', () => {
     const table = new RoutingTable(ORIGIN)
     const nodes = Array.from({ length: 12 }, () => random.bytes(32))
     nodes.forEach((node, i) => {
@@ -114,7 +116,7 @@ describe('routing table', () => {
     expect(table.next(key, () => false)).toBe(first)
   })
 
-  it('routing table: lists the empty buckets before those of the four nearest nodes', () => {
+  it('lists the empty buckets that are farther away than the four closest nodes', () => {
     const table = new RoutingTable(ORIGIN)
     expect(table.empty).toEqual([])
     for (const [i, bits] of [0, 2, 5, 6, 7, 7].entries()) table.add(i, sharing(bits), undefined, 0)
@@ -125,22 +127,22 @@ describe('routing table', () => {
     expect(table.empty).toEqual([]) // with only four neighbours, no bucket is wanted yet
   })
 
-  it('routing table: limits the messages and bytes of a neighbour, and allows more later', () => {
+  it('limits the messages and bytes of a neighbour, and allows more later', () => {
     const table = new RoutingTable(ORIGIN)
     table.add(1, sharing(0), undefined, 0)
     const entry = table.get(1)!
     let read = 0
-    while (table.hears(entry, 100, 1_000)) read++
+    while (table.admitMessage(entry, 100, 1_000)) read++
     expect(read).toBe(1_000)
-    expect(table.hears(entry, 100, 1_009)).toBe(false)
-    expect(table.hears(entry, 100, 1_011)).toBe(true)
-    expect(table.hears(entry, 3 << 20, 600_000)).toBe(true) // more than the limit ever allows at once, so it is accepted and leaves a debt
-    expect(table.hears(entry, 1, 600_010)).toBe(false)
+    expect(table.admitMessage(entry, 100, 1_009)).toBe(false)
+    expect(table.admitMessage(entry, 100, 1_011)).toBe(true)
+    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true) // more than the limit ever allows at once, so it is accepted and leaves a debt
+    expect(table.admitMessage(entry, 1, 600_010)).toBe(false)
   })
 })
 
 describe('record store', () => {
-  it('record store: keeps the better of two records, in any order', () => {
+  it('keeps the better of two records, in any order', () => {
     fc.assert(
       fc.property(fc.bigInt(1n, 3n), fc.bigInt(1n, 3n), place, place, (one, other, a, b) => {
         const records = [item({ sequence: one, digest: a }), item({ sequence: other, digest: b })] as const
@@ -156,7 +158,7 @@ describe('record store', () => {
     )
   })
 
-  it('record store: keeps a record until it expires', () => {
+  it('keeps a record until it expires', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100 }), 100)).toBe(false)
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
@@ -166,7 +168,7 @@ describe('record store', () => {
     expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
   })
 
-  it('record store: limits the number of records and bytes, and keeps those near its node', () => {
+  it('limits the number of records and bytes, and keeps those near its node', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const near = sharing(60)
     held.put('record', near, item(), 0)
@@ -182,7 +184,7 @@ describe('record store', () => {
     expect(held.record(near, 0)).toBeDefined()
   })
 
-  it('record store: deletes expired records before distant ones', () => {
+  it('deletes expired records before distant ones', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const far = sharing(0)
     held.put('record', far, item(), 0)
@@ -197,7 +199,7 @@ describe('record store', () => {
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
   })
 
-  it('record store: keeps each provider once, and a full list accepts a newcomer with a shorter lifetime', () => {
+  it('keeps each provider once, and a full list accepts a newcomer with a shorter lifetime', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
     peers.forEach((peer, i) => {
@@ -212,7 +214,7 @@ describe('record store', () => {
 })
 
 describe('seen lookups', () => {
-  it('seen lookups: a limited number is remembered', () => {
+  it('are remembered up to a limit', () => {
     const seen = new ForwardedLookups()
     for (let i = 0n; i <= MESH_SEEN_MAX; i++) expect(seen.add(i)).toBe(true)
     expect(seen.add(1n)).toBe(false)
@@ -221,29 +223,29 @@ describe('seen lookups', () => {
 })
 
 describe('timeout of a path', () => {
-  it('path timeout: begins at some round trips, then follows measured times, within limits', () => {
+  it('starts at a multiple of the round-trip time, and then follows measurements within bounds', () => {
     const patience = new PathTimeout()
     expect(patience.ms(100)).toBe(600)
     for (let i = 0; i < 50; i++) patience.measured(700)
     expect(Math.abs(patience.ms(100) - 700)).toBeLessThan(30)
     for (let i = 0; i < 50; i++) patience.measured(10)
-    expect(patience.ms(100)).toBe(MESH_PATIENCE_MS_MIN)
+    expect(patience.ms(100)).toBe(MESH_HEDGE_MS_MIN)
     for (let i = 0; i < 50; i++) patience.measured(60_000)
-    expect(patience.ms(100)).toBe(MESH_PATIENCE_MS_MAX)
+    expect(patience.ms(100)).toBe(MESH_HEDGE_MS_MAX)
   })
 })
 
 describe('republisher of the mesh', () => {
-  it('republisher: publishes at once, then about every ten minutes until the record expires', () => {
+  it('publishes at once, then about every ten minutes until the record expires', () => {
     const published = new MeshRepublisher()
     const publication = {
-      given: 'record' as const,
+      itemKind: 'record' as const,
       key: ORIGIN,
       item: item({ expiresAtMs: 2 * MESH_REPUBLISH_MS }),
     }
     published.add(publication, 5)
     expect(published.wakeAtMs).toBe(5)
-    expect(published.takeDue(5, 5, 0.5)).toMatchObject({ given: 'record' })
+    expect(published.takeDue(5, 5, 0.5)).toMatchObject({ itemKind: 'record' })
     expect(published.takeDue(5, 5, 0.5)).toBeUndefined()
     expect(published.wakeAtMs).toBe(5 + MESH_REPUBLISH_MS)
     expect(published.takeDue(5 + MESH_REPUBLISH_MS, 5 + MESH_REPUBLISH_MS, 0)).toBeDefined()

@@ -1,7 +1,8 @@
-// Mesh nodes with the links that each test draws: where they forward requests, and what they return.
+// Tests where mesh nodes forward requests and what they return. Each test sets up its own topology.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_PATH_MS, MESH_PONG_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PONG_MS } from '../../../protocol/dht/mesh/links.ts'
 import { recordOf } from './simulation/records.ts'
 import {
   answers,
@@ -18,7 +19,7 @@ import {
 type Triple = [Member, Member, Member]
 
 describe('mesh value', () => {
-  it('mesh value: is stored near its key, and a lookup returns it once, with the number of hops', () => {
+  it('is stored near its key, and a lookup returns it once, with the number of hops', () => {
     const net = new MeshNet()
     const nodes = chainOf(net, 6)
     const item = net.puts(nodes[5]!, KEY)
@@ -32,7 +33,7 @@ describe('mesh value', () => {
     expect(far.effects.filter(({ kind }) => kind === 'done')).toHaveLength(1)
   })
 
-  it('mesh value: a node that stores it finds it at once, without a request', () => {
+  it('is found immediately, without any request, by a node that stores it', () => {
     const net = new MeshNet()
     const [node] = chainOf(net, 2)
     net.puts(node!, KEY)
@@ -42,7 +43,7 @@ describe('mesh value', () => {
     expect(node!.effects.slice(before).map(({ kind }) => kind)).toEqual(['found', 'done'])
   })
 
-  it('mesh value: a lookup of a missing one ends soon without a result', () => {
+  it('is soon reported as not found if it does not exist', () => {
     const net = new MeshNet()
     const [node] = chainOf(net, 6)
     net.finds(node!, KEY)
@@ -50,14 +51,14 @@ describe('mesh value', () => {
     expect(net.result(node!)).toMatchObject({ items: [], paths: 1 })
   })
 
-  it('mesh value: a node without neighbours finds nothing', () => {
+  it('is not found by a node without neighbours', () => {
     const net = new MeshNet()
     const alone = net.joins('alone', at('0'))
     net.finds(alone, KEY)
     expect(net.result(alone)).toMatchObject({ items: [], nodes: [], copies: 0, paths: 0 })
   })
 
-  it('mesh value: a lookup takes the time of its links, and one verification for each', () => {
+  it('takes one round trip and one verification per hop to look up', () => {
     const net = new MeshNet()
     const [a, b, c] = chainOf(net, 4)
     const holder = net.joins('holder', at('1111111'), true)
@@ -79,7 +80,7 @@ describe('mesh value', () => {
 })
 
 describe('mesh name', () => {
-  it('mesh name: a lookup returns the newest one of all paths', () => {
+  it('resolves to the newest version found on any path', () => {
     const net = new MeshNet()
     const looker = net.joins('looker', at('0'))
     const holders = ['100', '110', '111', '101', '011'].map((bits) => net.joins(bits, at(bits), true))
@@ -98,7 +99,7 @@ describe('mesh name', () => {
     expect(found).toEqual([4n, 9n])
   })
 
-  it('mesh name: is not stored by nodes that only forward it', () => {
+  it('is not stored by nodes that only forward it', () => {
     const net = new MeshNet()
     const [a, b, c] = chainOf(net, 3)
     const holder = net.joins('holder', at('1111111'), true)
@@ -119,8 +120,8 @@ describe('mesh name', () => {
 
 describe('mesh path', () => {
   /**
-   * Returns a looker that has a link to a node. Behind this node are a silent one that is nearer to the key, and one
-   * that has the record.
+   * Sets up a searching node with one neighbour, behind which are a silent node close to the key and a node that has the
+   * record.
    */
   function beforeSilence() {
     const net = new MeshNet()
@@ -132,7 +133,7 @@ describe('mesh path', () => {
     return { net, looker, node, silent }
   }
 
-  it('mesh path: takes another way at once if a link closes', () => {
+  it('is rerouted immediately when a link closes', () => {
     const { net, looker, node, silent } = beforeSilence()
     net.finds(looker, KEY)
     net.passes(3 * LINK_MS)
@@ -142,7 +143,7 @@ describe('mesh path', () => {
     expect(net.result(looker)?.items).toHaveLength(1)
   })
 
-  it('mesh path: takes another way if a neighbour is silent, which is pinged and not asked again until it answers', () => {
+  it('is rerouted around a silent neighbour, which is pinged and avoided until it answers', () => {
     const { net, looker, node, silent } = beforeSilence()
     const found = () => {
       net.finds(looker, KEY)
@@ -159,7 +160,7 @@ describe('mesh path', () => {
     expect(found()).toBe(2)
   })
 
-  it('mesh path: a lookup goes through each node once, but a node always returns a record that it has', () => {
+  it('passes through each node once, although a node always returns a record that it holds', () => {
     const net = new MeshNet()
     const [one, two] = ['one', 'two'].map((name, i) => net.joins(name, at(`0${i}`), true))
     const node = net.joins('node', at('1'))
@@ -190,7 +191,7 @@ describe('mesh path', () => {
     expect(two!.heard.at(-1)?.message).toMatchObject({ kind: 'record', token: 10 })
   })
 
-  it('mesh path: ends at the maximum number of hops', () => {
+  it('ends at the maximum number of hops', () => {
     const net = new MeshNet()
     const nodes = chainOf(net, 14)
     net.finds(nodes[0]!, KEY, 'nodes')
@@ -201,12 +202,17 @@ describe('mesh path', () => {
 })
 
 describe('mesh republishing', () => {
-  it('mesh republishing: stores a record again and again until it is retracted', () => {
+  it('republishes a record until it is retracted', () => {
     const net = new MeshNet()
     const owner = net.joins('owner', at('0'))
     const holder = net.joins('holder', at('1'), true)
     net.links(owner, holder)
-    net.gives(owner, { kind: 'publish', given: 'record', key: KEY, item: recordOf(KEY, 1, true, FOREVER_MS) })
+    net.gives(owner, {
+      kind: 'publish',
+      itemKind: 'record',
+      key: KEY,
+      item: recordOf(KEY, 1, true, FOREVER_MS),
+    })
     net.passes(3_600_000)
     const stores = () => net.asked(holder).filter(({ ask }) => ask.kind === 'store').length
     expect(stores()).toBeGreaterThanOrEqual(5)

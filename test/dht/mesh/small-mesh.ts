@@ -1,17 +1,17 @@
-// A few mesh nodes with the links that a test draws, in simulated time. A message takes 10 ms, and a verification 3 ms.
-// The test plays members without a machine.
+// A small mesh in simulated time, with a topology that each test sets up. A message takes 10 ms and a verification 3 ms.
+// Members without a machine are scripted by the test.
 
 import { DropCounts } from '../../../protocol/core/base/drops.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import {
   type Answer,
-  type Ask,
   encodeMesh,
-  isAsk,
+  isRequest,
   type MeshMessage,
+  type MeshRequest,
   tryDecodeMesh,
 } from '../../../protocol/dht/mesh/messages.ts'
-import type { Checked, LookupResult, MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
+import type { LookupResult, MeshEffect, MeshInput, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { World } from '../../sim/simulator.ts'
 import { checks, recordOf } from './simulation/records.ts'
 
@@ -83,7 +83,7 @@ export class MeshNet {
     this.#gives(b, { kind: 'unlinked', neighbour: a.number })
   }
 
-  /** Sends a message from a member that the test plays. */
+  /** Sends a message from a scripted member. */
   says(from: Member, to: Member, message: MeshMessage | Uint8Array): void {
     const bytes = message instanceof Uint8Array ? message : encodeMesh(message)
     this.world.after(LINK_MS, () => this.#hears(to, from, bytes))
@@ -99,9 +99,9 @@ export class MeshNet {
     return lookup
   }
 
-  puts(member: Member, key: Uint8Array, version = 1, isFinal = true): Checked {
+  puts(member: Member, key: Uint8Array, version = 1, isFinal = true): VerifiedItem {
     const item = recordOf(key, version, isFinal, FOREVER_MS)
-    this.#gives(member, { kind: 'put', lookup: 1, given: 'record', key, item })
+    this.#gives(member, { kind: 'put', lookup: 1, itemKind: 'record', key, item })
     return item
   }
 
@@ -115,8 +115,8 @@ export class MeshNet {
     return done.at(-1)?.result
   }
 
-  asked(member: Member): { readonly from: Member; readonly ask: Ask }[] {
-    return member.heard.flatMap(({ from, message }) => (isAsk(message) ? [{ from, ask: message }] : []))
+  asked(member: Member): { readonly from: Member; readonly ask: MeshRequest }[] {
+    return member.heard.flatMap(({ from, message }) => (isRequest(message) ? [{ from, ask: message }] : []))
   }
 
   #hears(to: Member, from: Member, bytes: Uint8Array): void {
@@ -165,7 +165,7 @@ export function chainOf(net: MeshNet, count: number): Member[] {
   return members
 }
 
-/** Answers the last request to a member that the test plays. */
+/** Answers the last request that a scripted member received. */
 export function answers(net: MeshNet, member: Member, answer: (token: number) => Answer): void {
   const { from, ask } = net.asked(member).at(-1)!
   net.says(member, from, answer(ask.token))

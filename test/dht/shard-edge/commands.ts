@@ -4,7 +4,7 @@
 export interface Order {
   /** `keep` and `fetch` store and read values of 200 bytes. */
   readonly do: 'put' | 'get' | 'keep' | 'fetch'
-  /** The seed of the key, which is below `prefix`. */
+  /** Seeds the key, which starts with `prefix`. */
   readonly seed: string
   readonly prefix: string
   /** Only for `put`. */

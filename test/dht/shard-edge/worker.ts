@@ -1,7 +1,7 @@
 // An edge for tests that write to shards from another process. It has the real Durable Objects, and accepts records
 // without a valid signature.
 
-import { shardObjectName } from '../../../protocol/dht/shard-name.ts'
+import { shardObjectName } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../../workers/dht/shard-client.ts'
 import { keyOf, peerOf, signedOf, valueRecord } from '../sample-records.ts'

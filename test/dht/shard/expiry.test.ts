@@ -1,13 +1,13 @@
-// Deleting expired records while the store fails.
+// Tests the expiry sweep while the store is failing.
 
 import { expect, it } from 'vitest'
-import { SHARD_SWEEP_REST_MS } from '../../../protocol/dht/shard/limits.ts'
+import { SHARD_SWEEP_REST_MS } from '../../../protocol/dht/shard/expiry.ts'
 import { keyOf, peerOf, valueRecord } from '../sample-records.ts'
 import { memoryDisks, World } from './simulation.ts'
 
 const ROOT = '0000'
 
-it('shard expiry: pauses if the store fails, and tries again later', () => {
+it('pauses the expiry sweep when the store fails, and retries later', () => {
   let broken = true
   const disks = memoryDisks()
   const world = new World({}, (prefix) => {
@@ -23,7 +23,7 @@ it('shard expiry: pauses if the store fails, and tries again later', () => {
   world.ask(ROOT, { kind: 'put', record, owner: peerOf(1) })
   world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
   world.wake()
-  // It fails once, then it waits. An alarm that repeats at once would keep the object awake.
+  // The sweep fails once and then waits, because an alarm that fired again immediately would keep the object awake.
   expect(world.storeFailures.length).toBe(1)
   expect(world.machine(ROOT).wakeAtMs).toBe(world.nowMs + SHARD_SWEEP_REST_MS)
   broken = false

@@ -1,14 +1,11 @@
-// The rules of a shard, each in a short scenario: which record wins, refreshes, quotas and splits. properties.test.ts
-// tests them together in random order.
+// Tests each rule of a shard in a short scenario: record precedence, refreshes, quotas and splits. properties.test.ts tests
+// them together in random order.
 
 import { describe, expect, it } from 'vitest'
 import { encodeSource } from '../../../protocol/dht/client-source.ts'
-import {
-  SHARD_FULL_RETRY_MS,
-  SHARD_HELD_MAX,
-  SHARD_RETRY_MS,
-  SHARD_SWEEP_REST_MS,
-} from '../../../protocol/dht/shard/limits.ts'
+import { SHARD_SWEEP_REST_MS } from '../../../protocol/dht/shard/expiry.ts'
+import { SHARD_HELD_MAX, SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
+import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/request-handler.ts'
 import type { ShardAnswer, StoredRecord, Verified } from '../../../protocol/dht/types.ts'
 import { headOf, ipnsOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from '../sample-records.ts'
 import { Caller, memoryDisks, World } from './simulation.ts'
@@ -34,8 +31,8 @@ function shard(config: ConstructorParameters<typeof World>[0] = {}) {
   return { world, ask, one }
 }
 
-describe('shard: signed records', () => {
-  it('shard: a higher sequence replaces a record, and so does a greater hash with an equal sequence', () => {
+describe('a shard with signed records', () => {
+  it('replaces a record with one that has a higher sequence number, or an equal one and a greater digest', () => {
     const { world, one } = shard()
     const at = { createdMs: world.nowMs }
     const [a, b] = ['a', 'b'].map((says) => signedOf(key, { ...at, sequence: 5, says }))
@@ -54,7 +51,7 @@ describe('shard: signed records', () => {
     expect(one(put(signedOf(key, { ...at, sequence: 6 })))).toBe('stored')
   })
 
-  it('shard: writes a record that was signed again only in the last quarter of its time', () => {
+  it('writes a re-signed record only in the last quarter of its lifetime', () => {
     const { world, ask } = shard()
     const again = () => ask(put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 3_600 })))[0]
     const first = again()
@@ -64,7 +61,7 @@ describe('shard: signed records', () => {
     expect(again()).toEqual({ kind: 'stored', isNew: true, expiresAtMs: world.nowMs + HOUR_MS })
   })
 
-  it('shard: keeps records of different kinds under one key', () => {
+  it('keeps records of different kinds under one key', () => {
     const { world, ask } = shard()
     const at = { createdMs: world.nowMs }
     const value = valueRecord(key)
@@ -76,7 +73,7 @@ describe('shard: signed records', () => {
     expect(bytes).toEqual([value.bytes, name.bytes, name.bytes])
   })
 
-  it('shard: refuses an expired record, and never returns one', () => {
+  it('refuses an expired record, and never returns one', () => {
     const { world, one } = shard()
     expect(one(put(signedOf(key, { createdMs: world.nowMs - 61_000, ttlSeconds: 60 })))).toBe('expired')
     one(put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
@@ -86,7 +83,7 @@ describe('shard: signed records', () => {
     expect(one(get())).toBe('nothing')
   })
 
-  it('shard: accepts an IPNS record with the same sequence if it expires later', () => {
+  it('accepts an IPNS record with the same sequence if it expires later', () => {
     const { world, one, ask } = shard()
     one(put(ipnsOf(key, 3, world.nowMs + HOUR_MS), undefined))
     world.nowMs += 50 * 60_000
@@ -98,8 +95,8 @@ describe('shard: signed records', () => {
   })
 })
 
-describe('shard: quotas', () => {
-  it('shard quota: limits the records and bytes of each owner', () => {
+describe("a shard's quota", () => {
+  it('limits the records and bytes of each owner', () => {
     const { world, one } = shard({ peerRecords: 2, peerBytes: 20_000 })
     const name = (seed: string) => signedOf(keyOf(seed, ROOT), { createdMs: world.nowMs })
     expect([one(put(name('a'))), one(put(name('b'))), one(put(name('c')))]).toEqual([
@@ -112,7 +109,7 @@ describe('shard: quotas', () => {
     expect(one(put(large, peerOf(3)))).toBe('over-quota')
   })
 
-  it('shard quota: is freed when a record expires, or when another peer stores it', () => {
+  it('is released when a record expires, or when another peer stores it', () => {
     const { world, one } = shard({ peerRecords: 1 })
     one(put(valueRecord(key, { ttlSeconds: 60 })))
     expect(one(put(valueRecord(keyOf(2, ROOT))))).toBe('over-quota')
@@ -125,7 +122,7 @@ describe('shard: quotas', () => {
     expect(world.machine(ROOT).stats(world.nowMs).records).toBe(1)
   })
 
-  it('shard quota: of an address is freed when its announcement expires', () => {
+  it('is released for an address when its announcement expires', () => {
     const { world, one } = shard({ addressRecords: 1 })
     const source = encodeSource(peerOf('address'), 'weur')
     const announce = (seed: number) => {
@@ -138,7 +135,7 @@ describe('shard: quotas', () => {
     expect(announce(2)).toBe('stored')
   })
 
-  it('shard quota: counts each provided key, and their head once', () => {
+  it('counts each provided key, and their head once', () => {
     const { world, one } = shard({ peerRecords: 3, peerBytes: 8_000 })
     const keys = [1, 2, 3, 4].map((each) => keyOf(each, ROOT))
     const head = headOf(peerOf(1), { createdMs: world.nowMs })
@@ -147,14 +144,14 @@ describe('shard: quotas', () => {
     expect(provide(keys.slice(0, 2))).toBe('stored')
     expect(provide(keys.slice(2, 3))).toBe('stored')
     expect(provide(keys.slice(3))).toBe('over-quota')
-    // The key is already provided for longer, so this head is not stored. It would exceed the limit of bytes.
+    // The key is already provided for longer, so this head is not stored. If it were, it would exceed the byte limit.
     expect(provide(keys.slice(0, 1), headOf(peerOf(1), { createdMs: world.nowMs + 1, ttlSeconds: 9 }))).toBe(
       'stored',
     )
   })
 })
 
-describe('shard: providers of a key', () => {
+describe('a shard with providers', () => {
   const providers = (limit = 99, near = '') => ({ kind: 'providers', key, limit, near }) as const
   const provide = (world: World, peer: number, terms: { ttlSeconds?: number; region?: string } = {}) =>
     world.ask(ROOT, {
@@ -165,7 +162,7 @@ describe('shard: providers of a key', () => {
   const peersIn = (answer: ShardAnswer | undefined) =>
     answer?.kind === 'providers' ? answer.providers.map(({ peer }) => peer.join()) : []
 
-  it('shard providers: those of the requested region come first', () => {
+  it('lists those from the requested region first', () => {
     const { world, ask } = shard()
     for (const [peer, region] of ['weur', 'apac', 'weur', 'apac'].entries()) {
       world.nowMs += 1_000
@@ -178,7 +175,7 @@ describe('shard: providers of a key', () => {
     ).toEqual([3, 1].map((peer) => peerOf(peer).join()).sort())
   })
 
-  it('shard providers: heads without keys are deleted', () => {
+  it('deletes a head once no key refers to it', () => {
     const { world, ask } = shard({ peerBytes: 13_000 })
     for (let day = 0; day < 5; day++) {
       expect(provide(world, 1, { ttlSeconds: 3_600 })).toMatchObject({ isNew: true })
@@ -191,8 +188,8 @@ describe('shard: providers of a key', () => {
   })
 })
 
-describe('shard: overload', () => {
-  it('shard: answers `busy` at its request limit, with the time to wait', () => {
+describe('an overloaded shard', () => {
+  it('answers `busy` with a retry delay when it reaches its rate limit', () => {
     const { world, ask } = shard({ requests: { perSecond: 10, burst: 20 } })
     for (let call = 0; call < 20; call++) ask(get())
     expect(ask(get())).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 100 }])
@@ -200,7 +197,7 @@ describe('shard: overload', () => {
     expect(ask(get())).toEqual([{ kind: 'nothing' }])
   })
 
-  it('shard: splits after lasting load, not after a burst', () => {
+  it('splits after sustained load, but not after a burst', () => {
     const { world } = shard({ splitPerSecond: 10 })
     for (let call = 0; call < 500; call++) world.ask(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
@@ -215,7 +212,7 @@ describe('shard: overload', () => {
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(false)
   })
 
-  it('shard: at the maximum depth, a full one refuses new records as busy and serves the others', () => {
+  it('refuses new records as `busy` but still serves existing ones if it cannot split further', () => {
     const world = new World({ splitRecords: 1 })
     const caller = new Caller(world)
     const deep = '0'.repeat(16)
@@ -241,10 +238,10 @@ function fill(world: World, prefix: string): void {
     world.ask(prefix, put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)))
 }
 
-describe('shard: splits', () => {
+describe('a shard split', () => {
   const moved = { kind: 'moved', prefix: ROOT, version: 1, leaves: ['00000', '00001'] }
 
-  it('shard split: the shard answers `moved`, and its children serve its records', () => {
+  it('makes the shard answer `moved`, while its children serve its records', () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
@@ -253,7 +250,7 @@ describe('shard: splits', () => {
     expect(reasonOf(world.ask('00001', get('signed', keyOf('x', '00001')))[0])).toBe('nothing')
   })
 
-  it('shard split: before it, the children send callers to the shard', () => {
+  it('must happen first, or the children redirect callers to the parent', () => {
     const world = new World()
     const elsewhere = { kind: 'moved', prefix: ROOT, version: 0, leaves: [ROOT] }
     expect(world.ask('00000', put(valueRecord(key)))).toEqual([elsewhere])
@@ -261,7 +258,7 @@ describe('shard: splits', () => {
     expect(world.machine('0000000').stats(world.nowMs).bytes).toBe(0)
   })
 
-  it('shard split: one answer corrects an empty cache, and two an outdated one', () => {
+  it('is learned in one redirect with an empty cache, and in two with an outdated one', () => {
     const world = new World({ splitRecords: 3 })
     const stale = new Caller(world)
     fill(world, ROOT)
@@ -278,7 +275,7 @@ describe('shard: splits', () => {
     expect(world.ask(ROOT, get())).toMatchObject([{ version: 4 }])
   })
 
-  it("shard split: a child's newer record hides the older one of its parent, even after it expired", () => {
+  it("lets a child's newer record hide the parent's older one, even after it has expired", () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, sequence: 5, ttlSeconds: 86_400 })))
     fill(world, ROOT)
@@ -293,7 +290,7 @@ describe('shard: splits', () => {
     expect(reasonOf(world.ask('00000', put(older))[0])).toBe('expired')
   })
 
-  it('shard split: a write that waits for the parent is answered `moved`', () => {
+  it('redirects a write that was still waiting for the parent', () => {
     const world = new World({ splitRecords: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
@@ -312,7 +309,7 @@ describe('shard: splits', () => {
     expect(reasonOf(world.ask('000000', get())[0])).toBe('record')
   })
 
-  it('shard split: a child stops asking a parent that has no records left', () => {
+  it('ends with the child no longer asking a parent that has no records left', () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     fill(world, ROOT)
@@ -327,7 +324,7 @@ describe('shard: splits', () => {
     expect(world.call('00000', [get('value')]).answers).toMatchObject([{ kind: 'record' }])
   })
 
-  it('shard split: records that arrive during a sweep are not missed', () => {
+  it('does not miss records that arrive during a sweep', () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
@@ -341,7 +338,7 @@ describe('shard: splits', () => {
     for (const _ of [1, 2]) expect(reasonOf(new Caller(world).ask(first))).toBe('record')
   })
 
-  it('shard split: is reported to the parent after a restart if the shard died before', () => {
+  it('is reported to the parent after a restart if the shard died before reporting it', () => {
     const disks = memoryDisks()
     const world = new World({ splitRecords: 3 }, disks)
     fill(world, ROOT)
@@ -357,7 +354,7 @@ describe('shard: splits', () => {
 })
 
 describe('child shard whose parent does not answer', () => {
-  it('child shard: is busy only until its parent answers', () => {
+  it('is busy only until its parent answers', () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
@@ -370,7 +367,7 @@ describe('child shard whose parent does not answer', () => {
     expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
   })
 
-  it('child shard: holds a limited number of requests while it waits for its parent', () => {
+  it('holds a limited number of requests while it waits for its parent', () => {
     const world = new World({ splitRecords: 3 })
     fill(world, ROOT)
     const calls = Array.from({ length: SHARD_HELD_MAX + 5 }, () => world.call('00000', [get()]))

@@ -1,4 +1,4 @@
-// Runs the compliance tests of every store with the one in memory.
+// Runs the store compliance suite against the in-memory store.
 
 import { MemoryShardStore, ShardTables } from './memory-store.ts'
 import { shardStoreCompliance } from './store-compliance.ts'

@@ -1,6 +1,7 @@
-// A shard's store in memory, for tests and the simulator. The rules of every store are in
-// test/dht/shard/store-compliance.ts. The edge uses SQLite.
+// An in-memory shard store for tests and the simulator; the edge uses SQLite. Both must pass the suite in
+// test/dht/shard/store-compliance.ts.
 
+import { compareBytes, keyText } from '../../../protocol/dht/key-space.ts'
 import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
 import type {
   HeadRow,
@@ -16,7 +17,6 @@ import type {
   Swept,
 } from '../../../protocol/dht/shard/types.ts'
 import { SLOTS, SLOTS_OF } from '../../../protocol/dht/shard/types.ts'
-import { compareKeys, keyText } from '../../../protocol/dht/shard-name.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
@@ -71,8 +71,8 @@ export class MemoryShardStore implements ShardStore {
     const [low, high] = way === 'up' ? [from, to] : [to, from]
     const keys: Key[] = []
     for (const { slot, key, expiresAtMs } of this.#tables.records.rows()) {
-      if (slot !== 'announcement' || expiresAtMs <= nowMs || compareKeys(key, low) < 0) continue
-      const order = compareKeys(key, high)
+      if (slot !== 'announcement' || expiresAtMs <= nowMs || compareBytes(key, low) < 0) continue
+      const order = compareBytes(key, high)
       if (order < 0 || (order === 0 && way === 'up')) keys.push(key)
     }
     return way === 'up' ? keys.slice(0, limit) : keys.reverse().slice(0, limit)
@@ -83,7 +83,7 @@ export class MemoryShardStore implements ShardStore {
   }
 
   providers(key: Key): ProviderRow[] {
-    return this.#tables.providers.rows().filter((row) => compareKeys(row.key, key) === 0)
+    return this.#tables.providers.rows().filter((row) => compareBytes(row.key, key) === 0)
   }
 
   putProvider(row: ProviderRow): void {

@@ -1,4 +1,5 @@
-// A model of all shards of a network: one map. Tests compare the shards with it. It does not use their code.
+// A reference model that represents all shards of a network as a single map. It shares no code with the real shards that are
+// compared against it.
 
 import type {
   ClosestEntry,
@@ -49,11 +50,11 @@ export class Model {
     const end = this.#endOf(record, nowMs)
     if (end <= nowMs) return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
     const place = record.kind + text(record.key)
-    const there = this.#live(place, nowMs)
-    const verdict = there === undefined ? 'write' : this.#compare(record, end, there, nowMs)
+    const existing = this.#live(place, nowMs)
+    const verdict = existing === undefined ? 'write' : this.#compare(record, end, existing, nowMs)
     if (verdict === 'stale') return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
-    if (verdict === 'leave' && there !== undefined)
-      return { kind: 'stored', expiresAtMs: there.expiresAtMs, isNew: false }
+    if (verdict === 'leave' && existing !== undefined)
+      return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
     this.#kept.set(place, { record, expiresAtMs: end })
     return { kind: 'stored', expiresAtMs: end, isNew: true }
   }
@@ -64,12 +65,12 @@ export class Model {
     let [isNew, kept, first] = [false, 0, Number.POSITIVE_INFINITY]
     for (const { key } of keys) {
       const providers = this.#providersOf(key)
-      const there = providers.get(text(head.peer))
-      const isThere = there !== undefined && there.expiresAtMs > nowMs
-      if (isThere && there.head.createdMs > head.createdMs) continue
+      const existing = providers.get(text(head.peer))
+      const isThere = existing !== undefined && existing.expiresAtMs > nowMs
+      if (isThere && existing.head.createdMs > head.createdMs) continue
       kept++
-      if (isThere && !lastsLonger(end, there.expiresAtMs, nowMs)) {
-        first = Math.min(first, there.expiresAtMs)
+      if (isThere && !lastsLonger(end, existing.expiresAtMs, nowMs)) {
+        first = Math.min(first, existing.expiresAtMs)
         continue
       }
       providers.set(text(head.peer), { head, expiresAtMs: end })
@@ -86,10 +87,10 @@ export class Model {
     return live.map(([peer, { head, expiresAtMs }]) => `${peer} ${text(head.bytes)} ${expiresAtMs}`).sort()
   }
 
-  closest(target: Uint8Array, isBelow: (key: Uint8Array) => boolean, nowMs: number): ClosestEntry[] {
+  closest(target: Uint8Array, hasPrefix: (key: Uint8Array) => boolean, nowMs: number): ClosestEntry[] {
     const live = [...this.#kept.values()].filter(
       ({ record, expiresAtMs }) =>
-        record.kind === 'announcement' && expiresAtMs > nowMs && isBelow(record.key),
+        record.kind === 'announcement' && expiresAtMs > nowMs && hasPrefix(record.key),
     )
     const distance = (key: Uint8Array) =>
       [...key].map((byte, at) => String(byte ^ (target[at] ?? 0)).padStart(3, '0')).join()

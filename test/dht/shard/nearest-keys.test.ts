@@ -1,29 +1,29 @@
-// The search for the nearest keys by XOR, compared with sorting all keys. The keys are far apart or close together, and
-// the targets inside the prefix or outside it. Also tests how many keys the search reads.
+// Checks the XOR nearest-key search against sorting all keys, with sparse and clustered keys and with targets inside and
+// outside the prefix. Also checks how many keys the search reads.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { nearest } from '../../../protocol/dht/shard/record-view.ts'
 import {
   bitsOf,
+  compareBytes,
   compareDistance,
-  compareKeys,
-  isBelow,
+  hasPrefix,
   keyBelow,
   sharedBits,
-} from '../../../protocol/dht/shard-name.ts'
+} from '../../../protocol/dht/key-space.ts'
+import { nearest } from '../../../protocol/dht/shard/record-view.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 import { keyOf } from '../sample-records.ts'
 
 function scanOf(keys: readonly Key[]) {
-  const sorted = [...keys].sort(compareKeys)
+  const sorted = [...keys].sort(compareBytes)
   const seen = { keys: 0 }
   const scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) => {
     const found =
       way === 'up'
-        ? sorted.filter((key) => compareKeys(key, from) >= 0 && compareKeys(key, to) <= 0).slice(0, limit)
+        ? sorted.filter((key) => compareBytes(key, from) >= 0 && compareBytes(key, to) <= 0).slice(0, limit)
         : sorted
-            .filter((key) => compareKeys(key, from) < 0 && compareKeys(key, to) >= 0)
+            .filter((key) => compareBytes(key, from) < 0 && compareBytes(key, to) >= 0)
             .reverse()
             .slice(0, limit)
     seen.keys += found.length
@@ -38,8 +38,8 @@ const key = fc
   .tuple(fc.nat(), fc.constantFrom('', '0101', '010111', '0101110000000001', '01011100000000010', '1111111'))
   .map(([seed, below]) => keyOf(seed, below))
 
-describe('nearest keys', () => {
-  it('nearest keys: equal the first ones of all sorted keys', () => {
+describe('nearest-key search', () => {
+  it('returns the same keys as a full sort', () => {
     fc.assert(
       fc.property(
         fc.array(key, { maxLength: 60 }),
@@ -50,7 +50,7 @@ describe('nearest keys', () => {
           const all = [...new Map(keys.map((each) => [each.join(), each])).values()]
           const { scan } = scanOf(all)
           const wanted = all
-            .filter((each) => isBelow(below, each))
+            .filter((each) => hasPrefix(below, each))
             .sort((a, b) => compareDistance(a, b, target))
           expect(nearest(below, target, limit, scan).map((each) => each.join())).toEqual(
             wanted.slice(0, limit).map((each) => each.join()),
@@ -61,15 +61,15 @@ describe('nearest keys', () => {
     )
   })
 
-  it('nearest keys: the search reads few more keys than it returns', () => {
+  it('reads only a few more keys than it returns', () => {
     const { scan, seen } = scanOf(Array.from({ length: 2_000 }, (_, at) => keyOf(at, '0101')))
     for (let at = 0; at < 10; at++) expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
     expect(seen.keys / 10).toBeLessThan(180)
   })
 })
 
-describe('key bits', () => {
-  it('keyBelow(): joins the first bits of one key and the rest of another', () => {
+describe('keyBelow()', () => {
+  it('joins the first bits of one key and the rest of another', () => {
     fc.assert(
       fc.property(key, key, fc.integer({ min: 0, max: 256 }), (a, b, bits) => {
         const mixed = keyBelow(a, bits, b)

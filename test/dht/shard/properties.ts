@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
-import { isBelow, keyText } from '../../../protocol/dht/shard-name.ts'
+import { hasPrefix, keyText } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { headOf, ipnsOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from '../sample-records.ts'
 import { Model } from './model.ts'
@@ -115,7 +115,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
     (steps, splitRecords) => {
       const world = new World({ splitRecords }, disks())
       const model = new Model()
-      // Two callers keep what they learn about leaves. The third is a new one for each request.
+      // Two callers cache the shard tree. The third is created afresh for each request.
       const callers = [new Caller(world), new Caller(world)]
       for (const step of steps) {
         world.nowMs += 7
@@ -173,13 +173,13 @@ function agrees(answer: ShardAnswer, request: ShardRequest, { model, leaf, nowMs
     case 'providers':
       return same(providersIn(answer), model.providers(request.key, nowMs))
     case 'closest': {
-      const records = model.closest(request.target, (key) => isBelow(leaf, key), nowMs)
+      const records = model.closest(request.target, (key) => hasPrefix(leaf, key), nowMs)
       return same(answer, { kind: 'closest', records })
     }
   }
 }
 
-/** Compares thousands of bytes at once. The matchers of Vitest look at each byte. */
+/** Compares large arrays quickly, because Vitest's matchers are slow on them. */
 function same(actual: unknown, expected: unknown): void {
   if (flat(actual) !== flat(expected)) expect(actual).toEqual(expected)
 }
@@ -256,7 +256,7 @@ interface Request {
   call: ReturnType<World['call']>
 }
 
-/** The open requests, and the acknowledged sequences. Sends a request again if the answer is `moved`. */
+/** Tracks the outstanding requests and acknowledged sequence numbers, and resends a request that is answered with `moved`. */
 class Asked {
   readonly #world: World
   readonly #leaves

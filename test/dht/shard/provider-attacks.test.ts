@@ -1,7 +1,7 @@
-// An attacker with many identities provides a key, to hide its honest providers.
+// An attacker with many identities provides a key in order to hide its honest providers.
 
 import { expect, it } from 'vitest'
-import { SHARD_PROVIDERS_MAX } from '../../../protocol/dht/shard/limits.ts'
+import { SHARD_PROVIDERS_MAX } from '../../../protocol/dht/shard/request-handler.ts'
 import { headOf, keyOf, peerOf, providedOf } from '../sample-records.ts'
 import { World } from './simulation.ts'
 
@@ -28,7 +28,7 @@ function find(world: World, limit: number) {
   return { all, honest: HONEST.filter((peer) => all.includes(peer.join())) }
 }
 
-it('shard providers: twenty with long lifetimes do not hide the honest ones', () => {
+it('does not let twenty long-lived providers hide the honest ones', () => {
   const world = new World()
   provide(world, HONEST)
   provide(world, peersOf('attacker', 20))
@@ -37,7 +37,7 @@ it('shard providers: twenty with long lifetimes do not hide the honest ones', ()
   expect(new Set(answers.flat()).size).toBe(HONEST.length)
 })
 
-it('shard providers: a full list accepts newcomers, and repeated writes leave most of them in it', () => {
+it('admits new providers to a full list, and keeps most of them despite repeated writes by an attacker', () => {
   const world = new World()
   const attackers = peersOf('attacker', SHARD_PROVIDERS_MAX)
   provide(world, attackers)
@@ -48,7 +48,7 @@ it('shard providers: a full list accepts newcomers, and repeated writes leave mo
   expect(honest.length).toBeGreaterThan(HONEST.length / 2)
 })
 
-it('shard providers: a full list evicts expired ones first', () => {
+it('evicts expired providers first from a full list', () => {
   const world = new World()
   provide(world, HONEST)
   world.nowMs += 600_000

@@ -1,5 +1,5 @@
-// The shards of a network without the platform. Calls between shards wait until a test delivers them, in any order. A
-// shard that dies loses its memory, and keeps its store.
+// Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A
+// shard that dies loses its memory but keeps its store.
 
 import { DEFAULT_SHARD_CONFIG, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../../protocol/dht/shard/machine.ts'
@@ -26,7 +26,7 @@ interface Life {
   isOver: boolean
 }
 
-/** Returns the store of a prefix. It has the same rows each time. */
+/** Returns the store for a prefix. Repeated calls see the same rows. */
 export type Disks = (prefix: string) => ShardStore
 
 export function memoryDisks(): Disks {
@@ -147,10 +147,11 @@ export class World {
         })
         return
       }
-      case 'tellParent':
+      case 'reportSplit':
         this.#underWay.push(() => {
           this.#receive(effect.parent, { kind: 'childSplit', prefixes: effect.prefixes })
-          if (!life.isOver) this.#receive(prefix, { kind: 'parentTold', prefixes: effect.prefixes, ok: true })
+          if (!life.isOver)
+            this.#receive(prefix, { kind: 'splitReported', prefixes: effect.prefixes, ok: true })
         })
         return
       case 'storeFailed':

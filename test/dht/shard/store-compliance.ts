@@ -1,10 +1,10 @@
-// Tests for every implementation of a shard's store: memory in Node, SQLite in a Durable Object. Each test gets a new
-// store, and uses it synchronously.
+// The compliance suite for shard stores, which runs against memory in Node and against SQLite in a Durable Object. Each test
+// gets a new store and uses it synchronously.
 
 import { describe, expect, it } from 'vitest'
+import { compareBytes, firstBelow, keyBelow } from '../../../protocol/dht/key-space.ts'
 import type { ProviderRow, RecordRow, ShardStore, SweepCursor } from '../../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../../protocol/dht/shard/types.ts'
-import { compareKeys, firstBelow, keyBelow } from '../../../protocol/dht/shard-name.ts'
 import { keyOf, noise, peerOf } from '../sample-records.ts'
 
 export interface Shelf {
@@ -108,7 +108,7 @@ const TESTS: Tests = {
   },
 
   'lists announcements in order both ways, none that has expired': ({ store }) => {
-    const keys = Array.from({ length: 30 }, (_, at) => keyOf(at)).sort(compareKeys)
+    const keys = Array.from({ length: 30 }, (_, at) => keyOf(at)).sort(compareBytes)
     for (const [at, key] of keys.entries())
       store.putRecord(record({ slot: 'announcement', key, expiresAtMs: NOW_MS + (at === 15 ? 0 : 1) }))
     store.putRecord(record({ slot: 'name', key: keyOf('a name') }))
@@ -159,12 +159,14 @@ const TESTS: Tests = {
     const state = { records: 12, isParentDrained: true, isDrained: false }
     store.setState({ records: 1, isParentDrained: false, isDrained: true })
     store.setState(state)
-    store.putSplit({ prefix: '01010', atMs: NOW_MS, told: false })
-    store.putSplit({ prefix: '0101', atMs: NOW_MS, told: true })
-    store.putSplit({ prefix: '01010', atMs: NOW_MS, told: true })
+    store.putSplit({ prefix: '01010', atMs: NOW_MS, reported: false })
+    store.putSplit({ prefix: '0101', atMs: NOW_MS, reported: true })
+    store.putSplit({ prefix: '01010', atMs: NOW_MS, reported: true })
     for (const each of [store, again()]) {
       expect(each.state()).toEqual(state)
-      expect(each.splits()).toEqual(['0101', '01010'].map((prefix) => ({ prefix, atMs: NOW_MS, told: true })))
+      expect(each.splits()).toEqual(
+        ['0101', '01010'].map((prefix) => ({ prefix, atMs: NOW_MS, reported: true })),
+      )
     }
   },
 

@@ -11,7 +11,7 @@ import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { PeerProcess } from './peer-process.ts'
 
-it('waypost peer --hop-layer: is listed as a hop, serves a user, and ends by itself', async () => {
+it('runs as a listed hop with --hop-layer, serves a user, and exits cleanly', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-hop-'))
   const edge = await LocalEdge.start({ vars: { ICE_SERVERS: '[]', PRIVATE_TICK_MS: 400 } })
   onTestFinished(() => edge.stop().then(() => rmSync(directory, { recursive: true })))

@@ -1,4 +1,4 @@
-// An always-on peer over hours. The size is in minutes for `real`, and in hours for `simulated`.
+// Long runs of an always-on peer. The size is in minutes for `real`, and in hours for `simulated`.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { soak } from './soak.ts'

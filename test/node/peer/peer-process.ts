@@ -1,4 +1,4 @@
-// `npx waypost peer` in a process of its own.
+// Runs `npx waypost peer` in a child process.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-// The always-on peer: as a command in its own process, and through `startPeer`.
+// Tests the always-on peer, both as a command in its own process and through `startPeer`.
 
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -30,13 +30,13 @@ afterAll(async () => {
   rmSync(directory, { recursive: true })
 })
 
-it('waypost peer: links to subscribers, keeps a request across a kill, and ends by itself', {
+it('links to subscribers, remembers a request after being killed, and exits cleanly', {
   tags: ['slow'],
 }, async () => {
   using router = await TestRouter.start('pcp', 4_000)
   const [admin, room] = [await openNode(edge.url, { tcp: false }), newRoom()]
-  const duties = ['--topic', 'news', '--room', room, '--admin', admin.id]
-  const args = [edge.url, ...duties, '--directory', directory, '--gateway', router.gateway]
+  const tasks = ['--topic', 'news', '--room', room, '--admin', admin.id]
+  const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
   await using first = new PeerProcess(args)
   const id = await first.prints(/ id (\w+)/)
   const members = await admin.join(room)
@@ -58,19 +58,19 @@ it('waypost peer: links to subscribers, keeps a request across a kill, and ends 
   expect(router.requests.at(-1)?.seconds).toBe(0)
 })
 
-it('waypost peer: names a wrong option, and exits with 1', async () => {
+it('reports an invalid option and exits with code 1', async () => {
   await using peer = new PeerProcess([edge.url, '--disk-mb', 'much'])
   expect(await peer.ended).toBe(1)
   expect(peer.output).toContain('--disk-mb must be a number above 0, not "much"')
 })
 
-it('keeper: provides content after its owner has left, keeps its disk limit, and obeys only admins', {
+it('provides content after its owner has left, respects its disk limit, and obeys only admins', {
   tags: ['slow'],
 }, async () => {
   const [owner, stranger, room] = [await openNode(edge.url), await openNode(edge.url), newRoom()]
   const options = { identity: 'keeper', directory, rooms: [room], admins: [owner.id], diskMb: 0.5 }
   await using peer = await startPeer(edge.url, options)
-  const stateOf = (cid: string) => peer.duties.find(({ name }) => name === cid)
+  const stateOf = (cid: string) => peer.tasks.find(({ name }) => name === cid)
   const ask = async (from: typeof owner, request: KeepRequest) => {
     const { peers } = await from.join(room).then(async (joined) => {
       await expect.poll(() => joined.peers.map(({ id }) => id)).toContain(peer.waypost.id)
@@ -92,23 +92,23 @@ it('keeper: provides content after its owner has left, keeps its disk limit, and
   expect(stateOf(large)).toBeUndefined()
 
   await owner.close()
-  await expect.poll(() => peer.duties.every(({ state }) => state === 'active')).toBe(true)
+  await expect.poll(() => peer.tasks.every(({ state }) => state === 'active')).toBe(true)
   expect(bytes.equals(await openDht(await openNode(edge.url)).get(small))).toBe(true)
 })
 
-it('keeper: stops keeping a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
+it('stops keeping a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
   const document = await openDocument(await openNode(edge.url), 'growing')
   const documents = [await document.members.invite('read')]
   await using peer = await startPeer(edge.url, { identity: 'small-disk', directory, documents, diskMb: 0.1 })
-  await expect.poll(() => peer.duties[0]?.state).toBe('active')
+  await expect.poll(() => peer.tasks[0]?.state).toBe('active')
   document.doc.getText().insert(0, 'x'.repeat(200_000))
-  await expect.poll(() => peer.duties[0]?.problem).toContain('exceed the limit of 0.1 MB')
+  await expect.poll(() => peer.tasks[0]?.problem).toContain('exceed the limit of 0.1 MB')
 })
 
 it.each([
   [true, 'signal'],
   [false, 'closed'],
-])('relay: %s lets a frame between two neighbours end as %s', async (relay, outcome) => {
+])('with relay set to %s, a frame between two neighbours ends as %s', async (relay, outcome) => {
   const room = newRoom()
   await using peer = await startPeer(edge.url, { identity: 'relay', directory, rooms: [room], relay })
   const [alice, bob] = [await openNode(edge.url), await openNode(edge.url)]

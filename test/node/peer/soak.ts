@@ -27,7 +27,7 @@ export interface SoakOptions {
 
 const STEP_MS = 60_000
 const MESSAGES = 20
-/** In the second half of the run, when all code is loaded. */
+/** Measured over the second half of the run, when all code has been loaded. */
 const HEAP_GROWTH_MB_MAX = 0.5
 const RSS_GROWTH_MB_MAX = 15
 
@@ -43,8 +43,8 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   const cid = await openDht(owner).put(randomBytes(2_000_000))
   await owner.join('owner')
   await openDht(owner).announce({ rooms: ['owner'] })
-  const duties = ['--topic', 'news', '--document', invitation, '--content', cid, '--relay']
-  const args = [edge.url, ...duties, '--directory', directory, '--gateway', router.gateway]
+  const tasks = ['--topic', 'news', '--document', invitation, '--content', cid, '--relay']
+  const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
   await using peer = new PeerProcess(args, isSimulated ? { CLOCK_JUMPS: 'yes' } : {})
   const id = await peer.prints(/ id (\w+)/)
   for (const kind of ['topic', 'document', 'content']) await peer.prints(new RegExp(`${kind} .*: active`))
@@ -84,8 +84,8 @@ async function visit(edge: string, directory: string, peer: string): Promise<voi
   await using owner = await connect(edge, { identity: 'owner', directory })
   await using guest = await connect(edge, { tcp: false })
   const [ours, theirs] = [await openTopic(owner, 'news'), await openTopic(guest, 'news')]
-  let heard = 0
-  theirs.on('message', () => void heard++)
+  let onAddresses = 0
+  theirs.on('message', () => void onAddresses++)
   for (const each of [owner, guest])
     await until('a direct link to the peer', () =>
       nodeStatus(each).connections.some((link) => link.peer === peer),
@@ -93,7 +93,7 @@ async function visit(edge: string, directory: string, peer: string): Promise<voi
   for (let i = 0; i < MESSAGES; i++) await ours.send(randomBytes(1_000))
   const notes = await openDocument(owner, 'notes')
   notes.doc.getText().insert(0, 'another visit. ')
-  await until('the end of the visit', () => heard === MESSAGES && notes.saved === 'edge')
+  await until('the end of the visit', () => onAddresses === MESSAGES && notes.saved === 'edge')
 }
 
 function judge(samples: readonly Sample[], { requests }: TestRouter, faults: string[]): LongRunResult {

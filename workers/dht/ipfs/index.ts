@@ -1,25 +1,114 @@
-// The Delegated Routing V1 HTTP API. With it, an unmodified Helia or js-libp2p uses this DHT as its router. Paths,
-// field names and statuses are those of the specification.
+// The IPFS Delegated Routing V1 HTTP API, which lets an unmodified Helia or js-libp2p node use this DHT as its router. Paths,
+// field names and status codes follow the specification. This part of the DHT is opt-in, under the feature name `ipfs`.
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
-import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
   DHT_CLOSEST_MAX,
   DHT_IPNS_BYTES_MAX,
   DHT_PROVIDERS_ANSWERED_MAX,
 } from '../../../protocol/dht/limits.ts'
-import { readIpns } from '../../../protocol/dht/records/ipns.ts'
+import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
+import { readIpns } from '../../../protocol/dht/records/record.ts'
+import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
 import type { ShardRequest } from '../../../protocol/dht/types.ts'
 import { admissionContext, passCheck } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
 import { readAtMost } from '../../core/request-body.ts'
-import { type Body, bytes, described, JSON_TYPE, list, networkName, object, text } from '../../core/schema.ts'
-import { askShards, cidOf, namedKey, withSource } from '../index.ts'
+import {
+  type Body,
+  bytes,
+  described,
+  JSON_TYPE,
+  list,
+  networkName,
+  object,
+  only,
+  type TypeOf,
+  text,
+} from '../../core/schema.ts'
+import { cidOf, namedKey } from '../record-keys.ts'
+import { askShards } from '../shard-client.ts'
+import { withSource } from '../verified-requests.ts'
 import { verifyIpns } from './ipns.ts'
-import { answerPeers, NDJSON, type PeerEntry, peerEntry, RoutedPeer } from './peers.ts'
+
+// ---- peer lists, which are returned either as one JSON object or as newline-delimited JSON
+
+/** The schema `peer` of the Delegated Routing V1 HTTP API. */
+const RoutedPeer = object(
+  { Schema: only('peer'), ID: text(), Addrs: list(text()), Protocols: list(text()) },
+  'RoutedPeer',
+)
+type PeerEntry = TypeOf<typeof RoutedPeer>
+
+const MULTIHASH_SHA256 = [0x12, 0x20] as const
+/** Cache lifetimes of non-empty and empty responses. */
+const FOUND_SECONDS = 300
+const EMPTY_SECONDS = 15
+const NDJSON = 'application/x-ndjson'
+const UNKNOWN = 'unknown'
+
+/** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
+function peerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
+  const signed = record && readSigned(record)
+  const announcement = signed && tryDecodeAnnouncement(signed.value)
+  return {
+    Schema: 'peer',
+    // IPFS writes PeerIds without the multibase prefix.
+    ID: base58btc.baseEncode(Uint8Array.from([...MULTIHASH_SHA256, ...peer])),
+    Addrs: announcement?.addresses.filter((address) => address.startsWith('/')) ?? [],
+    Protocols: announcement?.capabilities ?? [],
+  }
+}
+
+interface Filters {
+  readonly addresses: readonly string[]
+  readonly protocols: readonly string[]
+}
+
+function filtersOf(c: EdgeContext): Filters {
+  const list = (name: string) => (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
+  return { addresses: list('filter-addrs'), protocols: list('filter-protocols') }
+}
+
+function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry | undefined {
+  const { Addrs, Protocols } = peer
+  const wantsProtocol =
+    protocols.length === 0 ||
+    protocols.some((name) => (name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)))
+  if (!wantsProtocol) return undefined
+  if (addresses.length === 0) return peer
+  if (Addrs.length === 0) return addresses.includes(UNKNOWN) ? peer : undefined
+  const left = Addrs.filter((address) => isWanted(address, addresses))
+  return left.length === 0 ? undefined : { ...peer, Addrs: left }
+}
+
+/**
+ * Tells whether an address passes the filter: it must have none of the protocols prefixed with `!`, and at least one of the
+ * others if there are any.
+ */
+function isWanted(address: string, filters: readonly string[]): boolean {
+  const parts = new Set(address.split('/'))
+  const wanted = filters.filter((filter) => !filter.startsWith('!') && filter !== UNKNOWN)
+  if (filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))) return false
+  return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
+}
+
+function answerPeers(c: EdgeContext, list: 'Providers' | 'Peers', peers: readonly PeerEntry[]): Response {
+  const filters = filtersOf(c)
+  const entries = peers.flatMap((peer) => filtered(peer, filters) ?? [])
+  const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
+  const headers = {
+    'Cache-Control': `public, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
+    Vary: 'Accept',
+  }
+  if (!(c.req.header('Accept') ?? '').includes(NDJSON)) return c.json({ [list]: entries }, 200, headers)
+  const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
+  return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
+}
 
 const LIBP2P_KEY = 0x72
 const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
@@ -28,10 +117,13 @@ const query = { network: networkName }
 const filters = {
   ...query,
   'filter-addrs': described(
-    'Protocols that addresses must have, or with `!` must not, separated by commas',
+    'Comma-separated protocols to filter addresses by. Prefix a protocol with `!` to exclude it',
     text(),
   ),
-  'filter-protocols': described('Protocols of which a peer must have one, separated by commas', text()),
+  'filter-protocols': described(
+    'Comma-separated protocols, of which a peer must support at least one',
+    text(),
+  ),
 }
 const peers = (field: string): Body => ({
   description: 'Peers with their addresses',
@@ -85,7 +177,7 @@ export const ipfs: EdgeFeature = {
       path: { name },
       query,
       body: bytes('The record', IPNS_TYPE),
-      answers: { 200: { description: 'It is stored' } },
+      answers: { 200: { description: 'The record was stored' } },
       errors: {
         409: ['stale'],
         415: ['unsupported-media-type'],
@@ -117,7 +209,8 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 async function findPeer(c: EdgeContext): Promise<Response> {
   const text = c.req.param('peer') ?? ''
   const key = namedKey(text)?.key
-  // Most peers of IPFS have an id that this DHT cannot store. So they are valid, and unknown.
+  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so answer "not found" rather than with an
+  // error.
   if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   const [answer] = await askShards(c, [{ kind: 'get', key, of: 'signed' }])
   if (answer?.kind === 'nothing') return answerPeers(c, 'Peers', [])
@@ -132,7 +225,7 @@ function nameOf(text: string): Uint8Array | undefined {
   return cid?.code === LIBP2P_KEY ? cid.multihash.bytes : undefined
 }
 
-/** Returns true for the CID of a libp2p key, and for its multihash in base58. */
+/** Tells whether the text is an IPFS peer id, either as the CID of a libp2p key or as a base58 multihash. */
 function isPeerOfIpfs(text: string): boolean {
   if (nameOf(text) !== undefined) return true
   try {
@@ -166,7 +259,7 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
 }
 
-/** The record proves that its sender has the key of the name, so no pass is needed. */
+/** No pass is required, because the record's signature proves that its author holds the name's key. */
 async function putIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
@@ -174,7 +267,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
     return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${IPNS_TYPE}`)
   const body = await readAtMost(c.req.raw, DHT_IPNS_BYTES_MAX)
   if (body === undefined)
-    return refuse(c, 413, 'too-large', `the record must have at most ${DHT_IPNS_BYTES_MAX} bytes`)
+    return refuse(c, 413, 'too-large', `the record must not exceed ${DHT_IPNS_BYTES_MAX} bytes`)
   const { hash } = await admissionContext(c.env)
   const record = await verifyIpns(hash, name, body)
   if (record === undefined)
@@ -189,7 +282,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   if (answer?.kind !== 'refused') return refuseFailure(c)
   const { reason, retryAfterMs } = answer
   const status = REFUSAL_STATUS[reason] ?? 422
-  return refuse(c, status, status === 422 ? 'unprocessable' : reason, `the record is not stored: ${reason}`, {
+  return refuse(c, status, status === 422 ? 'unprocessable' : reason, `the record was refused: ${reason}`, {
     retryAfterMs,
   })
 }
@@ -202,7 +295,7 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
   'over-quota': 507,
 }
 
-/** Adds the addresses that each peer announced. One call asks for all of them. */
+/** Looks up the announced addresses of all peers in one batch. */
 async function entriesOf(c: EdgeContext, peers: readonly Uint8Array[]): Promise<readonly PeerEntry[]> {
   const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
   const answers = await askShards(c, requests)

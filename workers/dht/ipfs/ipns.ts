@@ -1,8 +1,8 @@
-// Verifies IPNS names. The library is loaded with the first record, because most edges never get one.
+// Verifies IPNS records. The library is loaded on first use, because most edges never receive one.
 
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
-import { ipnsKey } from '../../../protocol/dht/crypto/record-keys.ts'
-import { encodeIpns } from '../../../protocol/dht/records/ipns.ts'
+import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
+import { encodeIpns } from '../../../protocol/dht/records/record.ts'
 import type { IpnsRecord, Verified } from '../../../protocol/dht/types.ts'
 
 /** Returns undefined if the record is malformed, expired, or not signed by the key of the name. */

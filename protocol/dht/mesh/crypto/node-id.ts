@@ -1,5 +1,5 @@
-// A node id is the position of a peer in the mesh. It is the hash of a proof of work, so an attacker that wants to be near a key has to
-// work for each id that it tries. It changes every week.
+// A node id is a peer's position in the mesh's key space. It is derived from a proof of work and changes every week, so an
+// attacker who wants to be close to a key has to pay for every id that it tries.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
 //   proof of work     = nonce 4, so that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) begins with the limit's bits as zeros
@@ -14,8 +14,16 @@
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 import { NODE, NODE_PROOF_OF_WORK } from '../../crypto/labels.ts'
-import { DHT_AHEAD_MS, DHT_NODE_ERA_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../limits.ts'
+import { DHT_AHEAD_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../limits.ts'
 import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announcement.ts'
+
+/** Node ids change every week, so an attacker who wants to stay close to a key has to keep repeating the proof of work. */
+export const DHT_NODE_ERA_MS = 7 * 24 * 3_600_000
+/**
+ * Difficulty of a node id's proof of work, in leading zero bits. The expected 2^20 hashes take a browser about a second, once
+ * a week.
+ */
+export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
 const FIRST_PUZZLE = Uint8Array.of(0)
 
@@ -24,12 +32,12 @@ export function eraOf(nowMs: number): number {
   return Math.floor(nowMs / DHT_NODE_ERA_MS)
 }
 
-/** Accepts this week and the last one. Also accepts the next week shortly before it begins, for peers whose clocks are ahead. */
+/** Accepts the current and the previous week. To allow for clock skew, the next week is also accepted shortly before it begins. */
 export function isEra(era: number, nowMs: number): boolean {
   return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
 }
 
-/** Arguments of `nonceSearcher`. `place` is the PeerId. */
+/** The input of the proof-of-work solver. `place` is the PeerId. */
 export interface NodePuzzle {
   readonly challenge: Uint8Array
   readonly place: Uint8Array
@@ -47,12 +55,15 @@ export async function nodePuzzle(
   return { challenge, place: peer, bits, puzzles: 1 }
 }
 
-/** Does not verify the claim. Use `checkNode` for claims of other peers. */
+/** Derives the node id without verifying the claim. Use `checkNode` for other peers' claims. */
 export function nodeId(hash: Hash, peer: Uint8Array, { era, proofOfWork }: NodeClaim): Promise<Uint8Array> {
   return hash.sha256(NODE, peer, u32(era), proofOfWork)
 }
 
-/** Returns the node id. Returns undefined if the claim is for another week or peer, or lacks the proof of work. */
+/**
+ * Verifies a claim and returns its node id, or undefined if the claim is out of date or its proof of work is not valid for
+ * this peer.
+ */
 export async function checkNode(
   hash: Hash,
   peer: Uint8Array,

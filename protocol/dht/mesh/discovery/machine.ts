@@ -1,29 +1,242 @@
-// Finds other nodes of the mesh through rooms of the edge: decides which rooms to join, and to which members to connect. README.md
-// describes it.
+// Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
+//
+// Each room is named after a prefix of node ids, and is the "neighbourhood" of the nodes with that prefix, its "residents". A
+// crowded room splits in two, and a few "keepers" stay behind to tell newcomers so. To fill a distant bucket of its routing
+// table, a node briefly visits another room. README.md has the details.
 //
 // Invariants
 // 1. A node is in at most three rooms: its neighbourhood, one as a keeper, and one as a visitor.
-// 2. Each `connect` ends with `linked` or `failed`. The pool of `connections` makes the link, and limits their number.
+// 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates the links and limits their
+//    number.
 
-import type { Machine } from '../../../core/base/machine-interface.ts'
-import { compareKeys, sharedBits } from '../../shard-name.ts'
-import { type Linked, leastUsefulPeer } from './eviction.ts'
-import {
-  DISCOVERY_BITS_MAX,
-  DISCOVERY_BUSY_MS,
-  DISCOVERY_IDLE_MS,
-  DISCOVERY_KEEPERS,
-  DISCOVERY_LONELY_MS,
-  DISCOVERY_NEAREST,
-  DISCOVERY_OTHERS_MIN,
-  DISCOVERY_RESIDENTS_MAX,
-  DISCOVERY_RETRY_MS,
-  DISCOVERY_RETURNED_MS,
-  DISCOVERY_SPREAD_MS,
-} from './limits.ts'
-import { bucketRoom, childOf } from './room-names.ts'
-import { RoomView } from './room-view.ts'
-import type { Bits, DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.ts'
+import type { Machine, Random } from '../../../core/base/machine-interface.ts'
+import { NEVER } from '../../../core/base/units.ts'
+import { bitOf, bitsOf, compareBytes, compareDistance, hasPrefix, sharedBits } from '../../key-space.ts'
+
+/**
+ * A prefix of node ids, written as zeros and ones, which names the room of the nodes that share it. The empty prefix is the
+ * root room.
+ */
+export type Bits = string
+
+interface DiscoveryConfig {
+  readonly self: Uint8Array
+  readonly random: Random
+  /** Returns false while the pool of links is full. */
+  readonly hasPlace: () => boolean
+  /** Returns true if a recent link to the peer failed or turned out to be useless. */
+  readonly isBackingOff: (peer: string) => boolean
+}
+
+/** A member of a room with a verified node id. */
+interface DiscoveryMember {
+  readonly peer: string
+  readonly node: Uint8Array
+  /** True if the member belongs to a child neighbourhood, and stays here only to signal that this room has split. */
+  readonly isKeeper: boolean
+}
+
+export type DiscoveryInput =
+  | { readonly kind: 'begin' }
+  /** The node has joined the room. All members that were already there have been reported with `seen`. */
+  | { readonly kind: 'entered'; readonly room: Bits }
+  /** The node is no longer in the room, or could not join it: it is full, or the edge refuses or is unreachable. */
+  | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
+  /** A member joined, or changed its metadata. */
+  | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
+  | { readonly kind: 'gone'; readonly room: Bits; readonly peer: string }
+  /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
+  | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
+  | { readonly kind: 'unlinked'; readonly peer: string }
+  /** Empty buckets of the routing table. */
+  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
+  /** A `connect` failed, or the peer never sent its hello. */
+  | { readonly kind: 'failed'; readonly peer: string }
+  | { readonly kind: 'wake' }
+
+export type DiscoveryEffect =
+  | { readonly kind: 'enter'; readonly room: Bits; readonly isKeeper: boolean }
+  | { readonly kind: 'leave'; readonly room: Bits }
+  /** Change this node's metadata in the room. */
+  | { readonly kind: 'setKeeper'; readonly room: Bits; readonly isKeeper: boolean }
+  | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
+
+// ---- room names
+
+const PREFIX = 'waypost/mesh'
+
+/** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
+export function neighbourhoodRoom(bits: Bits): string {
+  return bits === '' ? PREFIX : `${PREFIX}/${bits}`
+}
+
+/** Returns the next smaller neighbourhood that contains the node id. */
+function childOf(bits: Bits, place: Uint8Array): Bits {
+  return bits + bitOf(place, bits.length)
+}
+
+/** Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or more if the bucket is deeper than that. */
+export function bucketRoom(self: Uint8Array, bucket: number, depth: number, random: () => number): Bits {
+  let bits = `${bitsOf(self, bucket)}${1 - bitOf(self, bucket)}`
+  while (bits.length < depth) bits += random() < 0.5 ? '0' : '1'
+  return bits
+}
+
+function livesIn(bits: Bits, place: Uint8Array): boolean {
+  return hasPrefix(bits, place)
+}
+
+// ---- this node's view of one room and its members
+
+/** How long residents wait for a newcomer to connect before they connect to it. This makes simultaneous offers rare. */
+export const DISCOVERY_NEWCOMER_MS = 3_000
+/** Most members of a room that a node tracks, counting residents and visitors. Further members are ignored. */
+export const DISCOVERY_MEMBERS_MAX = 256
+
+class RoomView {
+  readonly bits: Bits
+  readonly #self: Uint8Array
+  /** True if this node has tried to connect to a member. */
+  hasTriedMember = false
+  readonly #members = new Map<string, { readonly member: DiscoveryMember; readonly seenAtMs: number }>()
+  /** Cached until the membership changes, because every input needs these lists of about a hundred members. */
+  #residents: readonly DiscoveryMember[] | undefined
+  #nearest: readonly DiscoveryMember[] | undefined
+  #enteredAtMs: number | undefined
+  #lastSeenAtMs = 0
+
+  constructor(bits: Bits, self: Uint8Array) {
+    this.bits = bits
+    this.#self = self
+  }
+
+  get isIn(): boolean {
+    return this.#enteredAtMs !== undefined
+  }
+
+  get enteredAtMs(): number | undefined {
+    return this.#enteredAtMs
+  }
+
+  get members(): readonly DiscoveryMember[] {
+    return [...this.#members.values()].map(({ member }) => member)
+  }
+
+  /** Members whose node ids begin with the bits of this room. The others are visitors. */
+  get residents(): readonly DiscoveryMember[] {
+    this.#residents ??= this.members.filter(({ node }) => livesIn(this.bits, node))
+    return this.#residents
+  }
+
+  /** The residents, nearest to this node first. */
+  get nearest(): readonly DiscoveryMember[] {
+    this.#nearest ??= this.residents.toSorted((a, b) => compareDistance(a.node, b.node, this.#self))
+    return this.#nearest
+  }
+
+  markEntered(nowMs: number): void {
+    this.#enteredAtMs = nowMs
+  }
+
+  setMember(member: DiscoveryMember, nowMs: number): void {
+    const known = this.#members.get(member.peer)
+    if (known === undefined && this.#members.size >= DISCOVERY_MEMBERS_MAX) return
+    this.#members.set(member.peer, { member, seenAtMs: known?.seenAtMs ?? nowMs })
+    this.#lastSeenAtMs = nowMs
+    this.#clearCache()
+  }
+
+  removeMember(peer: string): void {
+    if (this.#members.delete(peer)) this.#clearCache()
+  }
+
+  /**
+   * Tells whether this node should connect to the peer now. The newer member connects first, while the older one waits for a
+   * moment.
+   */
+  shouldConnect(peer: string, nowMs: number): boolean {
+    const seenAtMs = this.#members.get(peer)?.seenAtMs
+    if (seenAtMs === undefined || this.#enteredAtMs === undefined) return false
+    return seenAtMs <= this.#enteredAtMs || nowMs >= seenAtMs + DISCOVERY_NEWCOMER_MS
+  }
+
+  #clearCache(): void {
+    this.#residents = undefined
+    this.#nearest = undefined
+  }
+
+  hasNewcomers(nowMs: number): boolean {
+    return nowMs < this.#lastSeenAtMs + DISCOVERY_NEWCOMER_MS
+  }
+}
+
+// ---- choosing which link to give up when the connection pool is full
+
+export interface Linked<P> {
+  readonly peer: P
+  readonly node: Uint8Array
+  /** True if the other peer initiated the link. */
+  readonly isInbound: boolean
+}
+
+/**
+ * Chooses a link to close, namely the oldest in the fullest bucket, sparing the links to the `nearest` closest nodes. Inbound
+ * links are closed first, because otherwise peers that connect often would soon displace everyone else. Returns undefined if
+ * no link can be closed.
+ */
+export function leastUsefulPeer<P>(
+  self: Uint8Array,
+  linked: readonly Linked<P>[],
+  nearest: number,
+  mayGo: (peer: P) => boolean = () => true,
+): P | undefined {
+  const far = linked.toSorted((a, b) => compareDistance(a.node, b.node, self)).slice(nearest)
+  const sizes = new Map<number, number>()
+  const sizeOf = ({ node }: Linked<P>) => sizes.get(sharedBits(self, node)) ?? 0
+  for (const one of far) sizes.set(sharedBits(self, one.node), sizeOf(one) + 1)
+  let least: Linked<P> | undefined
+  // `linked` is sorted oldest first, so the oldest link wins a tie.
+  for (const one of linked) {
+    if (!far.includes(one) || !mayGo(one.peer)) continue
+    const isLess =
+      least === undefined || (one.isInbound === least.isInbound ? sizeOf(one) > sizeOf(least) : one.isInbound)
+    if (isLess) least = one
+  }
+  return least?.peer
+}
+
+/**
+ * A neighbourhood splits when it has more residents than this, counting this node. Each half then has about 64, as in the
+ * simulation.
+ */
+export const DISCOVERY_RESIDENTS_MAX = 128
+/**
+ * Number of residents that stay behind in a split room to send newcomers on to its halves. Eight are unlikely to all leave at
+ * once.
+ */
+export const DISCOVERY_KEEPERS = 8
+/** A node that has fewer than this many other residents for DISCOVERY_LONELY_MS moves back up to the parent neighbourhood. */
+export const DISCOVERY_OTHERS_MIN = 4
+export const DISCOVERY_LONELY_MS = 120_000
+/**
+ * A node that has moved back up stays for this long even though the room is split, so that other isolated nodes can meet it
+ * there.
+ */
+export const DISCOVERY_RETURNED_MS = 600_000
+/**
+ * The longest neighbourhood prefix, beyond which rooms no longer split. At 64 nodes per room, this is enough for four million
+ * nodes.
+ */
+export const DISCOVERY_BITS_MAX = 16
+/** When a room splits, its members move at random times within this period, so that they do not all join the new rooms at once. */
+export const DISCOVERY_SPREAD_MS = 10_000
+/** Number of closest residents to connect to. With fewer, the nodes around a key would not know each other. */
+export const DISCOVERY_NEAREST = 4
+/** A node that cannot join its neighbourhood, or was removed from it, tries again after this time. */
+export const DISCOVERY_RETRY_MS = 30_000
+/** How often the machine wakes up while it is busy and while it is idle. */
+export const DISCOVERY_BUSY_MS = 1_000
+export const DISCOVERY_IDLE_MS = 15_000
 
 interface Visit {
   readonly bucket: number
@@ -33,14 +246,14 @@ interface Visit {
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
   readonly #config: DiscoveryConfig
   readonly #linked = new Map<string, Linked<string>>()
-  /** Peers to which a link is being made, each with the room that showed it. */
+  /** Peers that we are connecting to, each with the room in which we found it. */
   readonly #connecting = new Map<string, Bits>()
   #neighbourhood: RoomView | undefined
-  #kept: RoomView | undefined
+  #keeperRoom: RoomView | undefined
   #visit: Visit | undefined
   #wanted: readonly number[] = []
   /** When to join a neighbourhood, if the node is in none. */
-  #joinAtMs = Number.POSITIVE_INFINITY
+  #joinAtMs = NEVER
   /** When to move to the smaller neighbourhood after a split. */
   #deeperAtMs: number | undefined
   #lonelySinceMs: number | undefined
@@ -53,13 +266,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#joinAtMs === Number.POSITIVE_INFINITY) return undefined
+    if (this.#joinAtMs === NEVER) return undefined
     const isBusy = this.#visit !== undefined || this.#deeperAtMs !== undefined
     const isYoung = this.#neighbourhood?.hasNewcomers(this.#nowMs) === true
     return this.#nowMs + (isBusy || isYoung ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
   }
 
-  /** The bits of this node's neighbourhood. Undefined while it is in none. */
+  /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
   get neighbourhood(): Bits | undefined {
     return this.#neighbourhood?.isIn === true ? this.#neighbourhood.bits : undefined
   }
@@ -118,19 +331,22 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#fillBuckets(this.#neighbourhood)
   }
 
-  /** Moves to a neighbourhood. If the node is a keeper of that room, it stays in it, and is no longer a keeper. */
+  /** Moves to a neighbourhood. If the node is already in that room as a keeper, it stays and becomes an ordinary resident. */
   #moveTo(bits: Bits): void {
-    const kept = this.#kept
+    const kept = this.#keeperRoom
     if (kept?.bits === bits) {
       this.#neighbourhood = kept
-      this.#kept = undefined
+      this.#keeperRoom = undefined
       this.#emit({ kind: 'setKeeper', room: bits, isKeeper: false })
     } else this.#neighbourhood = this.#enter(bits)
     this.#deeperAtMs = undefined
     this.#lonelySinceMs = undefined
   }
 
-  /** Moves to the smaller neighbourhood if this one has keepers. If it is too full and has none, the node may become the first keeper. */
+  /**
+   * Moves to the child neighbourhood if this room has keepers, which means that it has split. If the room is overfull and has
+   * no keepers yet, this node may start the split.
+   */
   #splitIfCrowded(neighbourhood: RoomView): void {
     const { bits } = neighbourhood
     if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#returnedUntilMs) return
@@ -140,7 +356,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#deeperAtMs = undefined
       // All residents choose the same keepers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
-      const before = residents.filter(({ node }) => compareKeys(node, this.#config.self) < 0).length
+      const before = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0).length
       if (isFull && before < DISCOVERY_KEEPERS) this.#moveDeeper(neighbourhood, true)
       return
     }
@@ -151,12 +367,12 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #moveDeeper(neighbourhood: RoomView, isKept: boolean): void {
-    if (isKept && this.#kept === undefined) this.#becomeKeeper(neighbourhood)
+    if (isKept && this.#keeperRoom === undefined) this.#becomeKeeper(neighbourhood)
     else this.#leave(neighbourhood)
     this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
   }
 
-  /** Returns to the larger neighbourhood if there are too few residents here. Other lonely nodes return to it too. */
+  /** Moves back to the parent neighbourhood if there are too few residents here, in order to meet other isolated nodes. */
   #mergeIfLonely(neighbourhood: RoomView): void {
     const isLonely = neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
     if (!isLonely) {
@@ -171,16 +387,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #becomeKeeper(neighbourhood: RoomView): void {
-    this.#kept = neighbourhood
+    this.#keeperRoom = neighbourhood
     this.#emit({ kind: 'setKeeper', room: neighbourhood.bits, isKeeper: true })
   }
 
   #ended(bits: Bits, isFull: boolean): void {
     const neighbourhood = this.#neighbourhood
-    if (this.#kept?.bits === bits) this.#kept = undefined
+    if (this.#keeperRoom?.bits === bits) this.#keeperRoom = undefined
     else if (this.#visit?.room.bits === bits) this.#visit = undefined
     else if (neighbourhood?.bits === bits) {
-      // Treat a full room like a split one. The smaller neighbourhood has space.
+      // Treat a full room as if it had split, since the child neighbourhood will have space.
       if (isFull && bits.length < DISCOVERY_BITS_MAX) return this.#moveTo(childOf(bits, this.#config.self))
       this.#neighbourhood = undefined
       this.#joinAtMs = this.#nowMs + DISCOVERY_RETRY_MS
@@ -196,7 +412,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
-  /** Connects to nodes of empty buckets. Those of the nearest buckets are residents here. For the others, the node visits another room. */
+  /**
+   * Connects to nodes that would fill empty buckets. Nodes for the closest buckets are residents of this room; the other
+   * buckets require a visit to another room.
+   */
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueVisit()
     for (const bucket of this.#wanted) {
@@ -249,7 +468,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #roomOf(bits: Bits): RoomView | undefined {
-    return [this.#neighbourhood, this.#kept, this.#visit?.room].find((room) => room?.bits === bits)
+    return [this.#neighbourhood, this.#keeperRoom, this.#visit?.room].find((room) => room?.bits === bits)
   }
 
   #enter(bits: Bits): RoomView {

@@ -1,18 +1,19 @@
-// Nodes of the mesh find each other. A few are in one room, and many are in neighbourhoods. Each has links with its
-// nearest nodes and with a node of each bucket, and no more links than a browser should have.
+// Tests how mesh nodes find each other, in one room when there are few and in neighbourhoods when there are many. Each node
+// should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
 
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
+import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
+  bucketRoom,
   DISCOVERY_KEEPERS,
   DISCOVERY_LONELY_MS,
   DISCOVERY_NEAREST,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_SPREAD_MS,
-} from '../../../../protocol/dht/mesh/discovery/limits.ts'
-import { bucketRoom, neighbourhoodRoom } from '../../../../protocol/dht/mesh/discovery/room-names.ts'
-import { compareDistance, sharedBits } from '../../../../protocol/dht/shard-name.ts'
+  neighbourhoodRoom,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { emptyOf, MESH, MeetingWorld, type Node } from './simulation.ts'
 
 const nearestOf = (node: Node, world: MeetingWorld) =>
@@ -28,7 +29,7 @@ const placed = (first: number, second = 0) => {
 }
 
 describe('mesh rooms', () => {
-  it('mesh rooms: have names that applications cannot use, and that the edge accepts', () => {
+  it('have names that applications cannot use, and that the edge accepts', () => {
     for (const bits of ['', '0', '1'.repeat(16)]) {
       expect(isReservedName(neighbourhoodRoom(bits))).toBe(true)
       expect(isRoomName(neighbourhoodRoom(bits))).toBe(true)
@@ -37,14 +38,14 @@ describe('mesh rooms', () => {
     expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
   })
 
-  it('mesh rooms: the room of a bucket begins like our node id, and differs in one bit', () => {
+  it("are named, for a bucket, after our node id's prefix with the last bit flipped", () => {
     expect(bucketRoom(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
     expect(bucketRoom(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
   })
 })
 
 describe('a few mesh nodes', () => {
-  it('few mesh nodes: are in one room, and have links with their nearest nodes', () => {
+  it('share one room, and link to their closest nodes', () => {
     const world = new MeetingWorld(1, 0)
     const nodes = Array.from({ length: 12 }, () => world.arrives())
     world.runs(60_000)
@@ -56,7 +57,7 @@ describe('a few mesh nodes', () => {
     }
   })
 
-  it('few mesh nodes: if a link cannot be made, try another node, and avoid the first one for a while', () => {
+  it('try another node when a link fails, and avoid the first for a while', () => {
     const world = new MeetingWorld(2, 0)
     const [one] = Array.from({ length: 3 }, (_, i) => world.arrives(placed(i))) as [Node]
     const asked: string[] = []
@@ -76,7 +77,7 @@ describe('a few mesh nodes', () => {
     expect(asked).toEqual(['ghost', 'ghost'])
   })
 
-  it('few mesh nodes: a newcomer asks for links first', () => {
+  it('let a newcomer initiate its links', () => {
     const world = new MeetingWorld(3, 0)
     const one = world.arrives()
     world.runs(1_000)
@@ -96,7 +97,7 @@ describe('many mesh nodes', () => {
   world.runs(120_000)
   const nodes = [...world.nodes.values()]
 
-  it('many mesh nodes: live in neighbourhoods of limited size, each node in its own', () => {
+  it('each live in the neighbourhood of their own prefix, whose size is limited', () => {
     for (const { meeting, place } of nodes) {
       const { neighbourhood: home } = meeting
       expect(home).toBeDefined()
@@ -108,7 +109,7 @@ describe('many mesh nodes', () => {
     expect(Math.max(...depths)).toBeLessThanOrEqual(3)
   })
 
-  it('many mesh nodes: a few keepers stay in each room that was split, to show newcomers the way', () => {
+  it('leave a few keepers in each split room to direct newcomers', () => {
     const keepers = nodes.filter(({ rooms }) => rooms.get('')?.isKeeper).length
     expect(keepers).toBeGreaterThanOrEqual(1)
     expect(keepers).toBeLessThanOrEqual(2 * DISCOVERY_KEEPERS)
@@ -117,7 +118,7 @@ describe('many mesh nodes', () => {
     expect(late.meeting.neighbourhood?.length).toBeGreaterThanOrEqual(1)
   })
 
-  it('many mesh nodes: have links with most of their nearest nodes, and into nearly every bucket', () => {
+  it('link to most of their closest nodes, and to a node in nearly every bucket', () => {
     const shares = nodes.map((node) => {
       const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
       return near.filter((other) => node.linked.has(other)).length / DISCOVERY_NEAREST
@@ -128,18 +129,18 @@ describe('many mesh nodes', () => {
     expect(empty.reduce((a, b) => a + b) / nodes.length).toBeLessThan(0.3)
   })
 
-  it('many mesh nodes: are in three rooms at most, and have a limited number of links', () => {
+  it('are in three rooms at most, and have a limited number of links', () => {
     expect(Math.max(...nodes.map(({ roomsMost }) => roomsMost))).toBeLessThanOrEqual(3)
     expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(DEFAULTS.linksMax + 8)
     const links = nodes.map(({ linked }) => linked.size)
     expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
-    // After a while, each node is in its own room only. A few are also in a room that they keep.
+    // After a while, each node is only in its own room, apart from a few that are also keepers of another.
     expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
     const entries = nodes.map((node) => node.entries)
     expect(entries.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
   })
 
-  it('many mesh nodes: find each other again after most have left', () => {
+  it('find each other again after most have left', () => {
     for (const node of nodes) if (nodes.indexOf(node) % 30 !== 0) world.goes(node)
     world.runs(4 * DISCOVERY_LONELY_MS + DISCOVERY_SPREAD_MS)
     for (const node of world.nodes.values()) expect(node.linked.size).toBeGreaterThan(0)
@@ -149,7 +150,7 @@ describe('many mesh nodes', () => {
 })
 
 describe('mesh links and the application', () => {
-  it('mesh links: are closed if the application needs the connections, those to the nearest nodes last', () => {
+  it('are closed when the application needs the connections, with links to the closest nodes going last', () => {
     const world = new MeetingWorld(5, 0)
     const one = world.arrives()
     for (let i = 0; i < 12; i++) world.arrives()
@@ -167,7 +168,7 @@ describe('mesh links and the application', () => {
     expect(left.length).toBeLessThanOrEqual(DISCOVERY_NEAREST)
   })
 
-  it('mesh links: stay open while the application uses them', () => {
+  it('stay open while the application uses them', () => {
     const world = new MeetingWorld(6, 0)
     const [one, other] = [world.arrives(), world.arrives()] as [Node, Node]
     world.runs(10_000)
@@ -180,7 +181,7 @@ describe('mesh links and the application', () => {
 })
 
 describe('mesh rooms that refuse a node', () => {
-  it('mesh rooms: are tried again after a while, and if one is full, the node takes the next bit at once', () => {
+  it('are retried after a while, except that a full room sends the node straight to its child room', () => {
     const world = new MeetingWorld(7)
     const one = world.arrives(placed(0))
     world.gives(one, { kind: 'ended', room: '', isFull: true })

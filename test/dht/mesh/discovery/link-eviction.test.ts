@@ -1,26 +1,26 @@
-// Which link is closed if there are too many. Links to the nearest nodes stay, and links that we chose stay longer than
-// those that others began.
+// Tests which link is closed when there are too many. Links to the closest nodes are kept, and inbound links are closed before
+// outbound ones.
 
 import { expect, it } from 'vitest'
-import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/eviction.ts'
+import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { at } from '../small-mesh.ts'
 
 const SELF = at('')
 const chosen = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: false })
 const came = (bits: string): Linked<string> => ({ peer: bits, node: at(bits), isInbound: true })
 
-it('leastUsefulPeer(): returns the oldest link in the fullest bucket, of those that others began', () => {
+it('evicts the oldest inbound link in the fullest bucket', () => {
   const linked = [chosen('1'), came('01'), came('11'), came('101'), came('011'), chosen('111')]
   expect(leastUsefulPeer(SELF, linked, 0)).toBe('11')
   expect(leastUsefulPeer(SELF, linked, 0, (peer) => peer !== '11')).toBe('101')
 })
 
-it('leastUsefulPeer(): returns a link that we chose only if others began no link', () => {
+it('evicts an outbound link only if there are no inbound ones', () => {
   expect(leastUsefulPeer(SELF, [chosen('1'), chosen('11'), came('01')], 0)).toBe('01')
   expect(leastUsefulPeer(SELF, [chosen('01'), chosen('1'), chosen('11')], 0)).toBe('1')
 })
 
-it('leastUsefulPeer(): never returns a link to one of the nearest nodes', () => {
+it('never evicts a link to one of the closest nodes', () => {
   const linked = [came('0001'), came('001'), chosen('1')]
   expect(leastUsefulPeer(SELF, linked, 2)).toBe('1')
   expect(leastUsefulPeer(SELF, linked, 3)).toBeUndefined()

@@ -1,4 +1,4 @@
-// Which links a discovery machine makes, and which ones it closes.
+// Tests which links the discovery machine opens and closes.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -6,23 +6,23 @@ import {
   DISCOVERY_MEMBERS_MAX,
   DISCOVERY_NEAREST,
   DISCOVERY_NEWCOMER_MS,
-} from '../../../../protocol/dht/mesh/discovery/limits.ts'
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { Alone, among, asked, enter, moved, names, placed, say } from './single-machine.ts'
 
-describe('discovery: making links', () => {
-  it('discovery: makes no link at the limit of connections', () => {
+describe('discovery of links', () => {
+  it('opens no link when the connection limit is reached', () => {
     expect(asked(among(0, 3, 0, true).came)).toBeGreaterThan(0)
     expect(asked(among(0, 3, 0, false).came)).toBe(0)
   })
 
-  it('discovery: asks the next nearest node if a link to one of the nearest fails', () => {
+  it('tries the next closest node if a link to one of the closest fails', () => {
     const { one, came } = among(0, DISCOVERY_NEAREST + 1)
     expect(asked(came)).toBe(DISCOVERY_NEAREST)
     const last = { kind: 'connect', room: '', peer: `peer ${DISCOVERY_NEAREST}` }
     expect(one.fails('peer 0')).toEqual([last])
   })
 
-  it('discovery: after entering a room, asks the four nearest nodes, and later a newcomer that does not ask itself', () => {
+  it('connects to the four closest nodes on joining, and later to a newcomer that does not connect first', () => {
     const one = new Alone(placed(0))
     const came = one.comesInto('', DISCOVERY_NEAREST + 1, 0, (i) => placed(0x80, 9 - i))
     expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
@@ -33,10 +33,10 @@ describe('discovery: making links', () => {
     one.tell({ kind: 'seen', room: '', member: nearer })
     one.nowMs += DISCOVERY_NEWCOMER_MS - 1
     expect(one.tell({ kind: 'seen', room: '', member: nearer })).toEqual([])
-    expect(names(one.wakes(1))).toEqual(['nearer'])
+    expect(names(one.onWake(1))).toEqual(['nearer'])
   })
 
-  it('discovery: makes links with residents only, and looks at a limited number of members', () => {
+  it('links only to residents, and tracks a limited number of members', () => {
     const askedBehind = (visitors: number) => {
       const one = new Alone(placed(0))
       one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
@@ -45,7 +45,7 @@ describe('discovery: making links', () => {
       )
     }
     expect([3, DISCOVERY_MEMBERS_MAX - 1, DISCOVERY_MEMBERS_MAX].map(askedBehind)).toEqual([1, 1, 0])
-    // Changes of the members that it looks at are still used.
+    // Updates from the members that it already tracks are still applied.
     const one = new Alone(placed(0))
     one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
     one.comesInto('0', DISCOVERY_MEMBERS_MAX, 0, (i) => (i > 0 ? placed(0x80, i) : placed(0, 0, 1)))
@@ -57,7 +57,7 @@ describe('discovery: making links', () => {
     ])
   })
 
-  it('discovery: gives up a link in the fullest bucket, but keeps its nearest nodes', () => {
+  it('gives up a link in the fullest bucket, but keeps its nearest nodes', () => {
     const one = new Alone(placed(0))
     const far = { 'alone there': 0x40, 'one of two': 0x80, 'the other': 0x81 }
     for (const [peer, first] of Object.entries(far)) one.tell({ kind: 'linked', peer, node: placed(first) })
@@ -71,7 +71,7 @@ describe('discovery: making links', () => {
     expect(one.meeting.leastUseful(peers)).toBeUndefined()
   })
 
-  it('discovery: gives up a link that another node began before one that it chose', () => {
+  it('gives up an inbound link before an outbound one', () => {
     const { one } = among(0, 1)
     for (let i = 0; i < DISCOVERY_NEAREST; i++)
       one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, i + 1) })

@@ -5,8 +5,12 @@ import { ConnectionManager } from '../../../../protocol/connections/manager/mach
 import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
-import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type Bits,
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 
@@ -24,7 +28,7 @@ export class Node {
   readonly rooms = new Map<Bits, { isKeeper: boolean }>()
   readonly linked = new Map<Node, number>()
   readonly making = new Set<Node>()
-  /** The highest number of rooms at one time, and the number of rooms that it entered. */
+  /** The most rooms that the node was in at once, and how many it joined in total. */
   roomsMost = 0
   entries = 0
   linksMost = 0
@@ -35,14 +39,14 @@ export class Node {
     this.name = name
     this.place = place
     this.pool = new ConnectionManager({
-      // Links of this world never fall silent, so the pools need not look.
+      // Links never go silent in this simulation, so the pools' health checks are turned off.
       settings: { ...DEFAULTS, suspectMs: 1e9, failMs: 1e9 },
       isServer: false,
       links: () =>
         [...this.linked.keys()].map((other) => ({
           peer: other.name,
           isUp: true,
-          heardAtMs: nowMs(),
+          lastSeenAtMs: nowMs(),
           isUsed: this.met.has(other),
         })),
       leastUseful: (_, peers) => this.meeting.leastUseful(peers),

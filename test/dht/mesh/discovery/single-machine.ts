@@ -1,9 +1,13 @@
-// One discovery machine. The test plays its rooms.
+// Drives a single discovery machine, with the test standing in for its rooms.
 
 import { expect } from 'vitest'
-import { DISCOVERY_KEEPERS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
-import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { Bits, DiscoveryEffect, DiscoveryInput } from '../../../../protocol/dht/mesh/discovery/types.ts'
+import {
+  type Bits,
+  DISCOVERY_KEEPERS,
+  type DiscoveryEffect,
+  type DiscoveryInput,
+  DiscoveryMachine,
+} from '../../../../protocol/dht/mesh/discovery/machine.ts'
 
 export const placed = (...first: readonly number[]) => {
   const place = new Uint8Array(32)
@@ -11,7 +15,7 @@ export const placed = (...first: readonly number[]) => {
   return place
 }
 
-/** A machine that has begun with this node id. It chooses the first item where it could choose at random. */
+/** A started machine with the given node id. Wherever it would choose at random, it picks the first item. */
 export class Alone {
   readonly meeting: DiscoveryMachine
   random = 0
@@ -34,12 +38,12 @@ export class Alone {
     return this.tell({ kind: 'failed', peer })
   }
 
-  wakes(afterMs: number): readonly DiscoveryEffect[] {
+  onWake(afterMs: number): readonly DiscoveryEffect[] {
     this.nowMs += afterMs
     return this.tell({ kind: 'wake' })
   }
 
-  /** Enters a room with this many others, of which some are keepers. Returns the effects. */
+  /** Joins a room with the given number of other members, some of which are keepers, and returns the effects. */
   comesInto(room: Bits, others = 0, keepers = 0, nodeOf = (i: number) => placed(0, 0, i + 1)) {
     this.nowMs++
     const before = Array.from({ length: others }, (_, i) => {
@@ -50,7 +54,7 @@ export class Alone {
     return [...before.flat(), ...this.tell({ kind: 'entered', room })]
   }
 
-  /** Goes through rooms that were split, to one with this many residents. */
+  /** Descends through split rooms until it reaches one with the given number of residents. */
   livesIn(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0')
       this.comesInto(bits, DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
@@ -59,7 +63,10 @@ export class Alone {
   }
 }
 
-/** Returns a machine in the room for all nodes, with this many others and keepers, and the effects of entering. */
+/**
+ * Returns a machine that has joined the root room with the given numbers of members and keepers, along with the effects of
+ * joining.
+ */
 export function among(self: number | readonly number[], others: number, keepers = 0, hasPlace = true) {
   const one = new Alone(placed(...[self].flat()))
   one.hasPlace = hasPlace

@@ -1,7 +1,7 @@
 // One experiment: some peers of a simulated mesh store records, and others look them up. The same happens at the same
 // time in a textbook Kademlia.
 
-import type { Checked } from '../../../../protocol/dht/mesh/types.ts'
+import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 import { measuredLatency, seededLatency } from '../../../sim/latency.ts'
 import { World } from '../../../sim/simulator.ts'
 import { K, Textbook, type TextbookResult } from './kademlia.ts'
@@ -21,7 +21,7 @@ export interface ExperimentOptions {
   readonly sybilsOfEach?: number
   readonly paths?: number
   readonly pathsMax?: number
-  /** After this time the edge is down. Peers make no new links, and no peers arrive. */
+  /** The edge goes down after this time, so no new links are made and no new peers arrive. */
   readonly edgeGoneAfterMinutes?: number
   readonly measured?: boolean
   /** Looks up records that were never stored. */
@@ -183,7 +183,7 @@ class Experiment {
     this.#holdsInTextbook(record)
   }
 
-  #itemOf({ key, version, isFinal }: Known): Checked {
+  #itemOf({ key, version, isFinal }: Known): VerifiedItem {
     return recordOf(key, version, isFinal, Number.POSITIVE_INFINITY)
   }
 
@@ -198,7 +198,7 @@ class Experiment {
     const peer = this.#somebody()
     const { version } = record
     let firstMs: number | undefined
-    let best: Checked | undefined
+    let best: VerifiedItem | undefined
     this.#crowd.finds(peer, record.key, this.#options.thorough ?? false, {
       found: (item) => {
         firstMs ??= this.#world.nowMs - atMs

@@ -4,7 +4,7 @@
 // The model favours Kademlia: connections cost nothing, records are on exactly the twenty nearest nodes, and routing
 // tables have the nodes that were online at the last refresh, the oldest first, without the traffic for that.
 
-import { compareDistance, sharedBits } from '../../../../protocol/dht/shard-name.ts'
+import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import type { Latency } from '../../../sim/latency.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
 import type { World } from '../../../sim/simulator.ts'
@@ -53,7 +53,7 @@ export class Textbook {
     const beganAtMs = this.#world.nowMs
     const candidates = this.#knownTo(origin, key).map((peer): Candidate => ({ peer, hops: 1, state: 'new' }))
     const known = new Set([origin, ...candidates.map(({ peer }) => peer)])
-    let flying = 0
+    let inFlight = 0
     let requests = 0
     let over = false
     const ends = (found: boolean, hops: number) => {
@@ -73,26 +73,26 @@ export class Textbook {
       if (over) return
       const nearest = candidates.filter(({ state }) => state !== 'dead').slice(0, K)
       for (const candidate of nearest) {
-        if (flying >= ALPHA) break
+        if (inFlight >= ALPHA) break
         if (candidate.state !== 'new') continue
         candidate.state = 'asked'
-        flying++
+        inFlight++
         requests++
-        this.#asks(origin, candidate.peer, key, holders, (answer) => {
-          flying--
+        this.#sendRequest(origin, candidate.peer, key, holders, (answer) => {
+          inFlight--
           candidate.state = answer === undefined ? 'dead' : 'answered'
           if (answer === 'value') return ends(true, candidate.hops)
           if (answer !== undefined) learns(answer, candidate.hops + 1)
           goesOn()
         })
       }
-      if (flying === 0) ends(false, Math.max(0, ...nearest.map(({ hops }) => hops)))
+      if (inFlight === 0) ends(false, Math.max(0, ...nearest.map(({ hops }) => hops)))
     }
     learns([], 1)
     goesOn()
   }
 
-  #asks(
+  #sendRequest(
     origin: number,
     peer: number,
     key: Uint8Array,

@@ -1,11 +1,10 @@
-// Chooses the links of a client while there is an edge. The client is in a room of its application, and has links with
-// two others there. It stays in the room of its neighbourhood, and has links with the four nearest nodes. The name of
-// that room is the first bits of the client's node id, as many as leave about 64 nodes in it. For each empty bucket,
-// the client visits a room of that bucket for a moment, and leaves with a link.
+// Models how a client chooses its links while the edge is available. It links to two peers in its application's room, and to
+// the four closest nodes in its neighbourhood, whose prefix is chosen to leave about 64 nodes. For each empty bucket, it
+// briefly visits a room in that bucket and leaves with one link.
 //
-// One pair in five cannot connect directly. Without an edge, there is no other way. A client has 24 links at most.
+// One pair in five cannot connect directly, and has no alternative without an edge. A client has at most 24 links.
 
-import { sharedBits } from '../../../../protocol/dht/shard-name.ts'
+import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import { fnv1a, type Random } from '../../../sim/random.ts'
 import type { Lives } from './sessions.ts'
 
@@ -49,7 +48,7 @@ export class MeetingPlaces {
     return met
   }
 
-  /** Returns those of its four nearest nodes that it has no link with. */
+  /** Returns those of the peer's four closest nodes to which it has no link yet. */
   inNeighbourhood(peer: number): number[] {
     const place = this.#lives.node(peer)
     const nearest = this.#lives.nearest(
@@ -79,7 +78,7 @@ export class MeetingPlaces {
       const other = from + this.#random.below(to - from)
       if (!met.includes(other) && this.#isOpen(peer, other)) return other
     }
-    // Perhaps most of these peers cannot connect. Then tries all of them, beginning anywhere.
+    // Random picks may keep failing if few of these peers are connectable, so try them all from a random starting point.
     const first = this.#random.below(Math.max(1, to - from))
     for (let i = 0; i < Math.min(to - from, NEIGHBOURHOOD * 2); i++) {
       const other = from + ((first + i) % (to - from))
@@ -99,7 +98,7 @@ export class MeetingPlaces {
   }
 }
 
-/** Returns the same for both peers, at any time. */
+/** Decides deterministically, and symmetrically, whether two peers can connect. */
 function isConnectable(a: number, b: number): boolean {
   return fnv1a(`${Math.min(a, b)} ${Math.max(a, b)}`) / 0x1_0000_0000 >= UNCONNECTABLE_SHARE
 }

@@ -2,12 +2,16 @@
 // its neighbours notice it at once or after a while. Messages take time, and some nodes are liars.
 
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
-import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/eviction.ts'
-import { MESH_FRAME } from '../../../../protocol/dht/mesh/frame-types.ts'
+import { sharedBits } from '../../../../protocol/dht/key-space.ts'
+import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
-import { encodeMesh, isAsk, tryDecodeMesh } from '../../../../protocol/dht/mesh/messages.ts'
-import type { Checked, LookupResult, MeshConfig, MeshInput } from '../../../../protocol/dht/mesh/types.ts'
-import { sharedBits } from '../../../../protocol/dht/shard-name.ts'
+import { encodeMesh, isRequest, MESH_FRAME, tryDecodeMesh } from '../../../../protocol/dht/mesh/messages.ts'
+import type {
+  LookupResult,
+  MeshConfig,
+  MeshInput,
+  VerifiedItem,
+} from '../../../../protocol/dht/mesh/types.ts'
 import type { Latency } from '../../../sim/latency.ts'
 import type { Random } from '../../../sim/random.ts'
 import { BEGAN_AT_MS, type Planned, type World } from '../../../sim/simulator.ts'
@@ -15,7 +19,7 @@ import { LINKS_MAX, MeetingPlaces, NEAREST } from './link-choice.ts'
 import { checks, forgedRecord, REAL_RECORD_BYTES, VERIFY_MS } from './records.ts'
 import type { Life, Lives } from './sessions.ts'
 
-/** Time to open, read and seal a message. */
+/** Time taken to decrypt, process and encrypt a message. */
 const HANDLING_MS = 1
 const JITTER_SHARE = 0.1
 /** Time that ICE and the handshake take for a new link. */
@@ -44,7 +48,7 @@ interface Peer {
 }
 
 interface Asked {
-  readonly found: (item: Checked) => void
+  readonly found: (item: VerifiedItem) => void
   readonly done: (result: LookupResult) => void
 }
 
@@ -113,14 +117,14 @@ export class Crowd {
     this.#give(number, { kind: 'find', lookup, wanted: 'value', key, thorough })
   }
 
-  puts(number: number, key: Uint8Array, item: Checked, done: (result: LookupResult) => void): void {
+  puts(number: number, key: Uint8Array, item: VerifiedItem, done: (result: LookupResult) => void): void {
     const lookup = this.#nextLookup++
     this.#asked.set(lookup, { found: () => {}, done })
-    this.#give(number, { kind: 'put', lookup, given: 'record', key, item })
+    this.#give(number, { kind: 'put', lookup, itemKind: 'record', key, item })
   }
 
-  publishes(number: number, key: Uint8Array, item: Checked): void {
-    this.#give(number, { kind: 'publish', given: 'record', key, item })
+  publishes(number: number, key: Uint8Array, item: VerifiedItem): void {
+    this.#give(number, { kind: 'publish', itemKind: 'record', key, item })
   }
 
   /** Returns 0 for a liar, which accepts every link. */
@@ -174,12 +178,12 @@ export class Crowd {
     const roundTripMs = 2 * this.#latency(`${a}`, `${b}`)
     this.#give(a, { kind: 'linked', neighbour: b, node: this.#lives.node(b), roundTripMs })
     this.#give(b, { kind: 'linked', neighbour: a, node: this.#lives.node(a), roundTripMs })
-    this.#makesRoom(a)
-    this.#makesRoom(b)
+    this.#makeRoom(a)
+    this.#makeRoom(b)
   }
 
   /** Closes a link above the limit, like the client. A liar has no limit. */
-  #makesRoom(number: number): void {
+  #makeRoom(number: number): void {
     if (this.#linksOf(number) <= LINKS_MAX) return
     const { links } = this.#peers.get(number) as Peer
     const other = leastUsefulPeer(this.#lives.node(number), [...links.values()], NEAREST)
@@ -245,7 +249,7 @@ export class Crowd {
     this.#rearms(peer)
   }
 
-  /** An alarm that is too early does no harm. It is set again only if it would be too late. */
+  /** An early alarm is harmless, so it is reset only if it would otherwise fire too late. */
   #rearms(peer: Peer): void {
     const atMs = peer.machine?.wakeAtMs
     if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) return
@@ -277,7 +281,7 @@ export class Crowd {
     if (message === undefined) return
     if (message.kind === 'ping')
       return this.#sends(liar, from, encodeMesh({ kind: 'pong', token: message.token }))
-    if (!isAsk(message) || this.#options.malice === 'drops') return
+    if (!isRequest(message) || this.#options.malice === 'drops') return
     const { token, kind, key } = message
     const answer =
       kind === 'store'

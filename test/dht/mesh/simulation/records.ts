@@ -2,7 +2,7 @@
 // they are genuine. Verifying them takes as long as in a browser.
 
 import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
-import type { Checked } from '../../../../protocol/dht/mesh/types.ts'
+import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 
 /** Time to verify ML-DSA-65 in JavaScript on a laptop. */
 export const VERIFY_MS = 3
@@ -13,7 +13,12 @@ const TRUE = 0x74
 const FALSE = 0x66
 const BYTES = 32 + 3
 
-export function recordOf(key: Uint8Array, version: number, isFinal: boolean, expiresAtMs: number): Checked {
+export function recordOf(
+  key: Uint8Array,
+  version: number,
+  isFinal: boolean,
+  expiresAtMs: number,
+): VerifiedItem {
   const bytes = new Uint8Array(BYTES)
   bytes.set(key)
   bytes.set([version, isFinal ? 1 : 0, TRUE], 32)
@@ -28,12 +33,12 @@ export function forgedRecord(key: Uint8Array): Uint8Array {
   return bytes
 }
 
-export function checks(key: Uint8Array, bytes: Uint8Array, expiresAtMs: number): Checked | undefined {
+export function checks(key: Uint8Array, bytes: Uint8Array, expiresAtMs: number): VerifiedItem | undefined {
   const isTrue = bytes.length === BYTES && bytes[34] === TRUE && equalBytes(bytes.subarray(0, 32), key)
   return isTrue ? checkedOf(bytes.slice(), expiresAtMs) : undefined
 }
 
-function checkedOf(bytes: Uint8Array, expiresAtMs: number): Checked {
+function checkedOf(bytes: Uint8Array, expiresAtMs: number): VerifiedItem {
   return {
     bytes,
     expiresAtMs,

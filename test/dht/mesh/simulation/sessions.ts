@@ -1,9 +1,10 @@
-// The sessions of all peers in a simulation. They are drawn before it begins, so that our mesh and the textbook
-// Kademlia have the same ones. Their length has a Weibull distribution (k = 0.5, λ = 12 min): on average 24 minutes,
-// and half of them shorter than six. Measurements of file sharing look like this, and tabs are shorter. The simulation
-// begins as if it had been running for long.
+// The session times of all peers in a simulation. They are drawn in advance, so that different DHTs can be compared on the
+// same sessions.
+//
+// Session lengths follow a Weibull distribution (k = 0.5, λ = 12 min), with a mean of 24 minutes and a median of six. This
+// matches measurements of file-sharing networks; browser tabs are shorter-lived. The simulation starts in the steady state.
 
-import { compareDistance } from '../../../../protocol/dht/shard-name.ts'
+import { compareDistance } from '../../../../protocol/dht/key-space.ts'
 import type { Random } from '../../../sim/random.ts'
 
 const SCALE_MS = 12 * 60_000
@@ -23,7 +24,7 @@ export interface LivesOptions {
   /** New peers arrive until this time. */
   readonly arrivalsMs: number
   readonly maliciousShare: number
-  /** Near each of these keys are malicious peers that stay from beginning to end. */
+  /** Each of these keys is surrounded by malicious peers that stay for the whole simulation. */
   readonly sybilsNear: readonly Uint8Array[]
   readonly sybilsOfEach: number
   readonly churn: boolean
@@ -119,7 +120,7 @@ function sessionMs(random: Random): number {
  * share (1 + u) e^-u, with u = √(t/λ), lasts longer than t.
  */
 function residualMs(random: Random): number {
-  // The sum of two exponential times has just this distribution.
+  // The sum of two exponential variables has exactly this distribution.
   return SCALE_MS * (random.exponential(1) + random.exponential(1)) ** 2
 }
 

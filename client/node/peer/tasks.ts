@@ -1,29 +1,34 @@
-// The rooms, topics, documents and content of an always-on peer. Each duty is started again after it fails, with growing waits.
+// Supervises the tasks of an always-on peer, such as staying in a room or keeping a document. A task that fails is restarted
+// with exponential backoff.
 
+import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { nowMs } from '../../core/index.ts'
-import type { DutyStatus } from './api.ts'
-import { CHECK_MS, RETRY_MAX_MS } from './limits.ts'
+import type { TaskStatus } from './api.ts'
 
-export interface Duty extends Pick<DutyStatus, 'kind' | 'name'> {
-  start(): Promise<RunningDuty>
+/** How often tasks are checked. This is also the initial backoff after a failure, which doubles up to the maximum. */
+const CHECK_MS = 5_000
+const RETRY_MAX_MS = 600_000
+
+export interface Task extends Pick<TaskStatus, 'kind' | 'name'> {
+  start(): Promise<RunningTask>
 }
 
-export interface RunningDuty {
-  /** True if the duty must be started again. */
+export interface RunningTask {
+  /** Returns true if the task has ended and must be restarted. */
   isOver(): boolean
   bytes?(): number
   stop(): Promise<unknown>
 }
 
 interface Entry {
-  readonly duty: Duty
-  running: RunningDuty | undefined
+  readonly task: Task
+  running: RunningTask | undefined
   problem: string | undefined
   failures: number
   dueAtMs: number
 }
 
-export class Duties {
+export class Tasks {
   readonly #entries = new Map<string, Entry>()
   readonly #log: (line: string) => void
   readonly #closed: AbortSignal
@@ -40,19 +45,22 @@ export class Duties {
     return this.#entries.size
   }
 
-  get status(): readonly DutyStatus[] {
-    return [...this.#entries.values()].map(({ duty: { kind, name }, running, problem }) => {
+  get status(): readonly TaskStatus[] {
+    return [...this.#entries.values()].map(({ task: { kind, name }, running, problem }) => {
       const state = problem !== undefined ? 'failed' : running ? 'active' : 'starting'
       return { kind, name, state, problem, bytes: running?.bytes?.() ?? 0 }
     })
   }
 
-  /** Replaces a duty of the same name, unless that one runs. A new invitation may work where the last one did not. */
-  add(duty: Duty): void {
-    const known = this.#entries.get(titleOf(duty))
+  /**
+   * Adds a task. An existing task with the same name is replaced only if it has failed, since a new invite may work where the
+   * old one did not.
+   */
+  add(task: Task): void {
+    const known = this.#entries.get(titleOf(task))
     if (known !== undefined && known.problem === undefined) return
-    this.#entries.set(titleOf(duty), {
-      duty,
+    this.#entries.set(titleOf(task), {
+      task,
       running: undefined,
       problem: undefined,
       failures: 0,
@@ -61,9 +69,9 @@ export class Duties {
     this.#check()
   }
 
-  async remove(duty: Duty): Promise<void> {
-    const entry = this.#entries.get(titleOf(duty))
-    if (this.#entries.delete(titleOf(duty))) this.#log(`${titleOf(duty)}: ended`)
+  async remove(task: Task): Promise<void> {
+    const entry = this.#entries.get(titleOf(task))
+    if (this.#entries.delete(titleOf(task))) this.#log(`${titleOf(task)}: ended`)
     await entry?.running?.stop()
   }
 
@@ -73,10 +81,10 @@ export class Duties {
   }
 
   async #start(entry: Entry): Promise<void> {
-    const title = titleOf(entry.duty)
+    const title = titleOf(entry.task)
     entry.dueAtMs = Number.POSITIVE_INFINITY
     try {
-      const running = await entry.duty.start()
+      const running = await entry.task.start()
       if (!this.#entries.has(title)) return void (await running.stop())
       if (entry.running === undefined || entry.problem !== undefined) this.#log(`${title}: active`)
       Object.assign(entry, { running, problem: undefined, failures: 0 })
@@ -87,10 +95,10 @@ export class Duties {
       entry.problem = message
       entry.failures++
     }
-    entry.dueAtMs = nowMs() + Math.min(RETRY_MAX_MS, CHECK_MS * 2 ** (entry.failures - 1))
+    entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_MS, RETRY_MAX_MS)
   }
 }
 
-export function titleOf({ kind, name }: Duty): string {
+export function titleOf({ kind, name }: Task): string {
   return `${kind} ${name}`
 }

@@ -1,9 +1,20 @@
-// Prefixes of keys as text of zeros and ones, the names of shard objects, and distances between keys.
+// Key arithmetic for the DHT: prefixes (written as strings of zeros and ones), XOR distances, and the names of shard objects.
 
 import { isNetworkName } from '../core/base/names.ts'
 import { isRegion, type Region } from '../core/edge/regions.ts'
-import { SHARD_BITS_MAX, SHARD_ROOT_BITS } from './shard/limits.ts'
 import type { Key } from './types.ts'
+
+/**
+ * The longest shard prefix, which allows 65,536 shards. A shard at this depth cannot split, and answers `busy` when it is
+ * full.
+ */
+export const SHARD_BITS_MAX = 16
+
+/**
+ * Prefix length of the root shards. Sixteen roots spread the load of a small network, and cost nothing until they are written
+ * to.
+ */
+const SHARD_ROOT_BITS = 4
 
 export const KEY_BYTES = 32
 export const KEY_BITS = KEY_BYTES * 8
@@ -20,7 +31,10 @@ export function shardObjectName(network: string, prefix: string, region: Region 
   return `${network}/dht/${region === '' ? '' : `${region}/`}${prefix}`
 }
 
-/** Returns undefined if the object is no shard. The health route has such an object. */
+/**
+ * Parses the name of a shard object. Returns undefined for other names, such as that of the object that the health check
+ * probes.
+ */
 export function shardPlaceOf(name: string | null | undefined): ShardPlace | undefined {
   const [network = '', dht = '', ...more] = (name ?? '').split('/')
   const [prefix = '', region = '', ...rest] = more.toReversed()
@@ -61,7 +75,7 @@ export function rootOf(key: Key): string {
   return bitsOf(key, SHARD_ROOT_BITS)
 }
 
-export function isBelow(prefix: string, key: Key): boolean {
+export function hasPrefix(prefix: string, key: Key): boolean {
   for (let at = 0; at < prefix.length; at++) if (bitOf(key, at) !== Number(prefix[at])) return false
   return true
 }
@@ -90,7 +104,7 @@ export function keyBelow(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Arra
   return key
 }
 
-/** Returns the lowest key below a prefix. */
+/** Returns the lowest key that has the given prefix. */
 export function firstBelow(prefix: string): Uint8Array {
   const key = new Uint8Array(KEY_BYTES)
   for (let at = 0; at < prefix.length; at++)
@@ -108,18 +122,23 @@ export function compareDistance(a: Key, b: Key, target: Key): number {
   return 0
 }
 
-export function compareKeys(a: Key, b: Key): number {
-  for (let at = 0; at < KEY_BYTES; at++) {
-    const difference = (a[at] ?? 0) - (b[at] ?? 0)
+/** Compares byte strings lexicographically. Returns a negative number if `a` sorts before `b`. */
+export function compareBytes(a: Uint8Array, b: Uint8Array): number {
+  for (let at = 0; at < a.length && at < b.length; at++) {
+    const difference = (a[at] as number) - (b[at] as number)
     if (difference !== 0) return difference
   }
-  return 0
+  return a.length - b.length
 }
 
-/** Returns bytes as text, for the keys of maps. Each byte becomes one character, so the texts sort like the bytes. */
+/**
+ * Converts bytes to a string for use as a map key. Each byte becomes one character, so the strings sort in the same order as
+ * the bytes.
+ */
 export function keyText(bytes: Uint8Array): string {
   let [text, at] = ['', 0]
-  // The loop is unrolled, because it runs ten times for each provided key. Spreading the bytes would take seven times as long.
+  // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one call would be seven times
+  // slower.
   for (; at + 8 <= bytes.length; at += 8)
     text += String.fromCharCode(
       bytes[at] as number,

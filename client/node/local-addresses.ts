@@ -3,8 +3,11 @@
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { Address } from '../../protocol/node/addresses.ts'
-import { ADDRESS_AWAITED_MS, ADDRESS_VALID_MS } from '../../protocol/node/limits.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
+
+/** How long our public address is cached, and how long a connection attempt waits for the edge to report it. */
+const ADDRESS_VALID_MS = 60_000
+const ADDRESS_AWAITED_MS = 2_000
 
 export const LOOPBACK = '127.0.0.1'
 
@@ -30,7 +33,7 @@ function familyOf(host: string): 'ipv4' | 'ipv6' {
   return host.includes(':') ? 'ipv6' : 'ipv4'
 }
 
-/** IPv4 first. A machine without a network has the loopback address. */
+/** Returns this machine's addresses, IPv4 first, or the loopback address if it has no network. */
 export function interfaceHosts(): readonly string[] {
   const all = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
   const hosts = all.filter(({ internal, scopeid }) => !internal && !scopeid).map(({ address }) => address)
@@ -45,19 +48,19 @@ export function isOnLink(host: string): boolean {
   return subnets.check(host)
 }
 
-/** ICE in a browser refuses these ports too. */
+/** Tells whether a port is off limits. Browsers refuse the same ports for ICE. */
 export const isSystemPort = (port: number) =>
   !((port >= 1_024 && port <= 65_535) || port === 80 || port === 443)
 
-/** Refuses names too, so that a peer causes no DNS request. */
+/** Tells whether a peer may make us dial this address. Host names are refused, so that a peer cannot trigger DNS requests. */
 export function mayDial({ host, port }: Address): boolean {
   if (isIP(host) === 0 || isSystemPort(port)) return false
   return !FORBIDDEN.check(host, familyOf(host)) || (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
 }
 
-/** The address under which the edge sees this client. */
+/** This client's public IP address, as seen by the edge. */
 export class PublicHost {
-  /** The last answer. */
+  /** The address that the edge last reported. */
   known: string | undefined
   readonly #host: FeatureHost
   #asking: Promise<void> = Promise.resolve()
@@ -67,7 +70,7 @@ export class PublicHost {
     this.#host = host
   }
 
-  /** Asks the edge, unless that was done lately. Never rejects. */
+  /** Asks the edge for our address, unless it was asked recently. Never rejects. */
   async refresh(): Promise<void> {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
