@@ -7,8 +7,14 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import { type SignedKind, readSigned } from '../../protocol/dht/records/signed-record.ts'
-import { type DhtDrop, type Key, type SignedRecord, type Verified, expiryOf } from '../../protocol/dht/types.ts'
+import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
+import {
+  type DhtDrop,
+  expiryOf,
+  type Key,
+  type SignedRecord,
+  type Verified,
+} from '../../protocol/dht/types.ts'
 import type { EdgeClock } from '../core/index.ts'
 import type { Published } from './api.ts'
 import type { DhtQueries, FoundRecord } from './queries.ts'

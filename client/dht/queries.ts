@@ -3,17 +3,26 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import { type DhtAnswer, type DhtDrop, type DhtRefusal, type Key, type StoredRecord, type Verified, type DhtRequest, expiryOf } from '../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  type DhtDrop,
+  type DhtRefusal,
+  type DhtRequest,
+  expiryOf,
+  type Key,
+  type StoredRecord,
+  type Verified,
+} from '../../protocol/dht/types.ts'
 import type { EdgeClock } from '../core/index.ts'
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
 
 /** The client retries a refused request if the edge asks it to wait no longer than this, up to the given number of attempts. */
 const DHT_WAIT_MS_MAX = 5_000

@@ -20,7 +20,7 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../protocol/node/port-mapping.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/base/clock.ts'
+import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/index.ts'
 import type { MappingStatus } from './api.ts'
 
 // ---- individual requests to the router, each of which rejects with the reason if no mapping is granted

@@ -1,9 +1,9 @@
 // The peer exchange feature, in which connected peers tell each other about further peers and edges. The implementation is
 // loaded a few seconds after the first peer connects, or earlier if it is needed.
 
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
-import { lazy } from '../../protocol/core/base/promises.ts'
 
 /** Peer exchange is loaded this long after the first peer connects, so that it does not delay the first messages. */
 const LOAD_AFTER_MS = 5_000

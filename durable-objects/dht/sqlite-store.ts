@@ -157,7 +157,10 @@ export class SqliteShardStore implements ShardStore {
     const from = isRecords
       ? { first: slot ? SLOTS.indexOf(slot) : -1, second: key }
       : { first: key, second: peer }
-    const last = statements.last.get({ ...from, skipped: rows - 1 })
+    const last: { first: unknown; second: unknown } | undefined = statements.last.get({
+      ...from,
+      skipped: rows - 1,
+    })
     const range = {
       ...from,
       lastFirst: last?.first ?? LAST_BYTES,

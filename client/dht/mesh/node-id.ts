@@ -1,12 +1,12 @@
 // This client's node id in the mesh, and the messages that carry its proof of work. The proof is valid for a week and is
 // stored, so that it does not have to be repeated on every page load.
 
+import * as t from '../../../protocol/core/base/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { checkNode, eraOf, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
 import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { type Storage, solve } from '../../core/index.ts'
-import * as t from '../../../protocol/core/base/codec.ts'
 
 const STORED_AS = 'claim'
 const CLAIM: t.Codec<NodeClaim> = t.record({ era: t.u32, proofOfWork: t.bytes(NODE_PROOF_OF_WORK_BYTES) })

@@ -6,8 +6,16 @@ import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { DHT_AHEAD_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../../protocol/dht/limits.ts'
-import { DHT_NODE_ERA_MS, checkNode, eraOf, isEra, nodeId, nodePuzzle } from '../../../protocol/dht/mesh/crypto/node-id.ts'
+import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
+import {
+  checkNode,
+  DHT_NODE_ERA_MS,
+  DHT_NODE_PROOF_OF_WORK_BITS,
+  eraOf,
+  isEra,
+  nodeId,
+  nodePuzzle,
+} from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'

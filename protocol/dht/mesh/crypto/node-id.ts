@@ -14,7 +14,7 @@
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 import { NODE, NODE_PROOF_OF_WORK } from '../../crypto/labels.ts'
-import { DHT_AHEAD_MS, DHT_NODE_PROOF_OF_WORK_BITS } from '../../limits.ts'
+import { DHT_AHEAD_MS } from '../../limits.ts'
 import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announcement.ts'
 
 /** Node ids change every week, so an attacker who wants to stay close to a key has to keep repeating the proof of work. */

@@ -46,7 +46,7 @@ export class Node {
         [...this.linked.keys()].map((other) => ({
           peer: other.name,
           isUp: true,
-          lastSeenAtMs: nowMs(),
+          heardAtMs: nowMs(),
           isUsed: this.met.has(other),
         })),
       leastUseful: (_, peers) => this.meeting.leastUseful(peers),
