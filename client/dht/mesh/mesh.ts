@@ -36,8 +36,7 @@ import {
   type Verified,
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
-import type { Waypost } from '../../core/index.ts'
-import { type FeatureHost, hostOf, MachineRunner, perPeer } from '../../core/index.ts'
+import { type FeatureHost, hostOf, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
 import { orAborted } from '../abort-signals.ts'
 import type { DhtSource } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
