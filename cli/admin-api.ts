@@ -49,19 +49,19 @@ export class AdminApi {
     this.#token = token
   }
 
-  async ask<Answer>(method: string, path: string, query: Query, body?: string): Promise<Answer> {
+  async request<Answer>(method: string, path: string, query: Query, body?: string): Promise<Answer> {
     const url = new URL(path, this.url)
     for (const [name, value] of Object.entries(query))
       if (value !== undefined && value !== false) url.searchParams.set(name, `${value}`)
     const headers = { Authorization: `Bearer ${this.#token}` }
     const send = () =>
       fetch(url, { method, headers, body: body ?? null, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })
-    return patiently(this.url, send)
+    return withRetries(this.url, send)
   }
 }
 
 /** Resolves to the JSON of the answer. The request must be safe to repeat. */
-export async function patiently<Answer>(edge: URL, send: () => Promise<Response>): Promise<Answer> {
+export async function withRetries<Answer>(edge: URL, send: () => Promise<Response>): Promise<Answer> {
   for (let failures = 0; ; ) {
     const response = await send().catch(() => undefined)
     const answer = response?.status === 204 ? {} : await response?.json().catch(() => undefined)

@@ -114,7 +114,7 @@ function upload(
   secrets: Record<string, string | undefined>,
 ): void {
   if (!Object.values(secrets).some(Boolean)) return run(project, ['deploy', ...options])
-  const file = join(project.ownFolder('deploy'), 'secrets.json')
+  const file = join(project.workFolder('deploy'), 'secrets.json')
   writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
   try {
     run(project, ['deploy', ...options, '--secrets-file', file])

@@ -19,7 +19,7 @@ const DEFAULTS: Readonly<Record<string, () => string>> = {
 }
 
 /** Adds missing settings and changes no others. `secrets` names further ones to make. Returns whether any were missing. */
-export function keepDevVars(folder: string, secrets: readonly string[] = []): boolean {
+export function ensureDevVars(folder: string, secrets: readonly string[] = []): boolean {
   const path = join(folder, DEV_VARS)
   const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
   const missing = [...Object.entries(DEFAULTS), ...secrets.map((name) => [name, newSecret] as const)].filter(

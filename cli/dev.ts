@@ -1,17 +1,53 @@
 // `npx waypost dev`: the edge, its dashboard and the application on this machine.
 
 import { spawn } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { existsSync, mkdirSync } from 'node:fs'
+import { type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from './command-error.ts'
-import { devRoutes } from './dev-routes.ts'
-import { DEV_VARS, keepDevVars, readDevVars } from './dev-vars.ts'
+import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
+
+// Makes Vite's development server route like a deployment: a path goes to its file, then to the
+// Worker. A page load that neither answers gets 404.html or index.html.
+
+type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
+
+/** A plugin for Vite. `worker` is the address of the application's functions, if it has any. */
+function devRoutes(folder: string, worker: string | undefined) {
+  const has = (path: string) => existsSync(join(folder, path))
+  const route: Middleware = (incoming, response, next) => {
+    const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
+    // Vite serves pages after this middleware. It has added the extension already.
+    if (pathname.endsWith('.html') && has(pathname)) return next()
+    const isPageLoad = incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
+    const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
+    const servePage = () => {
+      const page = ['/404.html', '/index.html'].find(has)
+      if (wantsPage && page !== undefined) incoming.url = page + search
+      next()
+    }
+    if (worker === undefined) return servePage()
+    const { url: path, method, headers } = incoming
+    const forwarded = request(worker, { path, method, headers }, (answer) => {
+      const isHtml = answer.headers['content-type']?.startsWith('text/html')
+      if (answer.statusCode === 404 && wantsPage && !isHtml) return void answer.resume().on('end', servePage)
+      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
+    })
+    incoming.pipe(forwarded).on('error', () => response.destroy())
+  }
+  return {
+    name: 'waypost-routes',
+    // Vite adds the middleware of a returned function after its own for files.
+    configureServer: (server: { readonly middlewares: { use(middleware: Middleware): void } }) => () =>
+      server.middlewares.use(route),
+  }
+}
 
 /** `connect('http://localhost:8787')` in all examples means this port. */
 const EDGE_PORT = 8787
@@ -40,7 +76,7 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
       '`--cloud` cannot serve a built folder, functions or a wrangler configuration.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
-  if (keepDevVars(project.folder))
+  if (ensureDevVars(project.folder))
     process.stdout.write(`The secrets of the local edge are in ${DEV_VARS}. Keep that file out of git.\n`)
   const stopped = stopSignal()
   if (project.hasWorker && site === undefined && (project.hasWorkerPlugin || !project.hasPage)) {
@@ -131,14 +167,14 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const { folder } = project
-  const stateFolder = project.ownFolder('state')
+  const stateFolder = project.workFolder('state')
   return startLocalEdge({ project: folder, port, stateFolder, vars: readDevVars(folder) })
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
   const { controls, close } = await startMiniflareEdge({
     port,
-    stateFolder: project.ownFolder('state'),
+    stateFolder: project.workFolder('state'),
     vars: readDevVars(project.folder),
     cloud: { evictionsPerSecond: 0.3 },
   })
@@ -182,8 +218,8 @@ async function startWrangler(project: Project, port: number, options: readonly s
     '--show-interactive-dev-session=false',
   ])
   const failed = tool.ended.then(crashed)
-  const ask = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
-  for (;;) if (await Promise.race([failed, ask()])) return { port, ...tool }
+  const request = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
+  for (;;) if (await Promise.race([failed, request()])) return { port, ...tool }
 }
 
 /** Runs the `dev` command of a tool that the application has installed. */

@@ -1,14 +1,101 @@
 // `npx waypost doctor --deployed`: compares a deployment with its goals. It measures from here, and reads the edge's own figures.
 
 import { get as httpGet } from 'node:http'
+import { connect } from 'node:http2'
 import { get as httpsGet } from 'node:https'
 import { AdminApi, findAdminToken } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { askEdge, askHealth, meet, QUOTA_ADVICE, turnState } from './doctor.ts'
-import { type Row, siteRows } from './doctor-site.ts'
+import { fetchBootstrap, fetchHealth, meet, QUOTA_ADVICE, turnState } from './doctor.ts'
+
+// The doctor's rows about the site of a deployment: its cache, compression, HTTP/3 and early hints.
+
+interface Row {
+  readonly name: string
+  readonly goal: string
+  /** Empty if nothing was measured. */
+  readonly measured: string
+  /** `deploy`: only an edge at Cloudflare can be judged. */
+  readonly state: 'met' | 'missed' | 'unknown' | 'deploy'
+  readonly advice: string
+}
+
+const TIMEOUT_MS = 10_000
+const FILE_REQUESTS = 10
+const HITS_GOAL = 0.8
+const NO_SITE = {
+  measured: '',
+  state: 'unknown',
+  advice: 'The start page of this origin has no script or style of its own.',
+} as const
+
+const load = (url: URL) =>
+  fetch(url, { headers: { 'Accept-Encoding': 'br, gzip' }, signal: AbortSignal.timeout(TIMEOUT_MS) })
+    .then(async (response) => ({ headers: response.headers, text: await response.text() }))
+    .catch(() => ({ headers: new Headers(), text: '' }))
+
+async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
+  const start = new URL('/', base)
+  const page = await load(start)
+  const paths = [...page.text.matchAll(/(?:src|href)="([^":]+\.(?:js|css))"/g)].map(
+    ([, path]) => new URL(path ?? '', start),
+  )
+  const files = paths.filter(({ origin }) => origin === start.origin)
+  const answers: Headers[] = []
+  for (let at = 0; files.length > 0 && at < FILE_REQUESTS; at++)
+    answers.push((await load(files[at % files.length] as URL)).headers)
+  const hits = answers.filter((headers) => headers.get('CF-Cache-Status') === 'HIT').length
+  const encoding = answers.map((headers) => headers.get('Content-Encoding')).find(Boolean)
+  const judged = (isMet: boolean, measured: string) =>
+    isDeployed
+      ? ({ measured, state: isMet ? 'met' : 'missed' } as const)
+      : ({ measured: '', state: 'deploy' } as const)
+  const ofFiles = (isMet: boolean, measured: string) =>
+    isDeployed && files.length === 0 ? NO_SITE : judged(isMet, measured)
+  const hasHttp3 = page.headers.get('Alt-Svc')?.includes('h3') === true
+  const hasHints = isDeployed && page.headers.has('Link') && (await hasEarlyHints(start))
+  return [
+    {
+      name: 'cache hits',
+      goal: `above ${HITS_GOAL * 100} % of the site's files`,
+      advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
+      ...ofFiles(hits > HITS_GOAL * FILE_REQUESTS, `${hits} of ${answers.length} requests`),
+    },
+    {
+      name: 'compression',
+      goal: 'scripts and styles are compressed',
+      advice: 'Check the compression rules of your domain at Cloudflare.',
+      ...ofFiles(Boolean(encoding), encoding ?? 'none'),
+    },
+    {
+      name: 'HTTP/3',
+      goal: 'the site offers it',
+      advice: 'Switch it on in the speed settings of your domain at Cloudflare.',
+      ...judged(hasHttp3, hasHttp3 ? 'offered' : 'not offered'),
+    },
+    {
+      name: 'early hints',
+      goal: 'status 103 comes before the start page',
+      advice: 'They need a site on your own domain, with Early Hints switched on in its speed settings.',
+      ...ofFiles(hasHints, hasHints ? 'received' : 'not received'),
+      ...(isDeployed &&
+        (!page.headers.has('Link') || start.hostname.endsWith('.workers.dev')) && { state: 'unknown' }),
+    },
+  ]
+}
+
+/** Cloudflare sends them only over HTTP/2 and 3, and only for page loads. */
+function hasEarlyHints(start: URL): Promise<boolean> {
+  const session = connect(start)
+  return new Promise<boolean>((resolve) => {
+    const no = () => resolve(false)
+    const headers = { accept: 'text/html', 'sec-fetch-mode': 'navigate' }
+    const request = session.on('error', no).request(headers, { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    request.on('headers', (early) => early[':status'] === 103 && resolve(true))
+    request.on('response', no).on('error', no).on('close', no)
+  }).finally(() => session.destroy())
+}
 
 const CONNECTIONS = 20
-const TIMEOUT_MS = 10_000
 const COLD_START_MS = 50
 const LATENCY_MS = 50
 const MESSAGE_MS = 1_000
@@ -25,7 +112,7 @@ export async function doctorDeployed(url: string | undefined): Promise<void> {
     )
   const base = new URL(url.replace(/\/*$/, '/'))
   const timings = await timeConnections(base)
-  const { bootstrap } = await askEdge(base)
+  const { bootstrap } = await fetchBootstrap(base)
   const isDeployed = timings.some(({ isCloudflare }) => isCloudflare)
   if (!isDeployed)
     process.stdout.write('This edge does not run at Cloudflare, so some rows need a real deploy.\n')
@@ -39,10 +126,10 @@ export async function doctorDeployed(url: string | undefined): Promise<void> {
   ]
   let missed = 0
   for (const check of checks)
-    for (const { name, state, goal, figure, advice } of await check()) {
+    for (const { name, state, goal, measured, advice } of await check()) {
       const lines = [
         `goal    ${goal}`,
-        `figure  ${figure || 'not measured'}`,
+        `result  ${measured || 'not measured'}`,
         `advice  ${state === 'met' ? 'Nothing to do.' : advice}`,
       ]
       process.stdout.write(`\n${name}: ${STATES[state]}\n${lines.map((line) => `  ${line}\n`).join('')}`)
@@ -58,7 +145,7 @@ interface Timing {
   readonly isCloudflare: boolean
 }
 
-/** Each request has a connection of its own. Requests that fail are left out, and `askEdge` says why. */
+/** Each request has a connection of its own. Requests that fail are left out, and `fetchBootstrap` says why. */
 async function timeConnections(base: URL): Promise<Timing[]> {
   const isSecure = base.protocol === 'https:'
   const timings: Timing[] = []
@@ -91,7 +178,7 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
     {
       name: 'cold start',
       goal: `below ${COLD_START_MS} ms`,
-      figure: `the slowest of ${sorted.length} new connections took ${slowest - median} ms longer than the median`,
+      measured: `the slowest of ${sorted.length} new connections took ${slowest - median} ms longer than the median`,
       state: judge(slowest - median < COLD_START_MS),
       advice:
         'Run this right after a deploy, when isolates are cold. `npx wrangler check startup` shows where the time goes.',
@@ -99,7 +186,7 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
     {
       name: 'latency from here',
       goal: `p95 below ${LATENCY_MS} ms`,
-      figure: `p95 is ${p95} ms, the median ${median} ms`,
+      measured: `p95 is ${p95} ms, the median ${median} ms`,
       state: judge(p95 < LATENCY_MS),
       advice: 'Compare with another network. A VPN or a mobile network adds its own delay.',
     },
@@ -107,11 +194,11 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
 }
 
 async function healthRow(edge: string): Promise<Row> {
-  const { status = 'no answer', reason } = (await askHealth(edge)) ?? {}
+  const { status = 'no answer', reason } = (await fetchHealth(edge)) ?? {}
   return {
     name: `health of ${edge}`,
     goal: 'its objects answer, and it has quota left',
-    figure: reason === undefined ? status : `${status}: ${reason}`,
+    measured: reason === undefined ? status : `${status}: ${reason}`,
     state: status === 'ok' ? 'met' : 'missed',
     advice:
       status === 'quota'
@@ -126,31 +213,32 @@ async function peerRows(base: URL, access: string): Promise<Row[]> {
   if (access !== 'open' && !process.env.TOKEN_SECRET)
     return [meeting, turn].map((row) => ({
       ...row,
-      figure: '',
+      measured: '',
       state: 'unknown',
       advice: 'The edge is closed. Set TOKEN_SECRET in the environment.',
     }))
   try {
     const met = await meet(base)
-    const figure = `TURN ${await turnState(met.turn)}`
-    const state = figure === 'TURN works' ? 'met' : /not set up|over UDP/.test(figure) ? 'unknown' : 'missed'
+    const measured = `TURN ${await turnState(met.turn)}`
+    const state =
+      measured === 'TURN works' ? 'met' : /not set up|over UDP/.test(measured) ? 'unknown' : 'missed'
     return [
       {
         ...meeting,
-        figure: `${met.messageMs} ms`,
+        measured: `${met.messageMs} ms`,
         state: met.messageMs < MESSAGE_MS ? 'met' : 'missed',
         advice: 'Check that ROOM_REGION is empty, or near your users.',
       },
       {
         ...turn,
-        figure,
+        measured,
         state,
         advice: 'Calls behind strict NATs need TURN. docs/operations.md says how to set it up.',
       },
     ]
   } catch (error) {
     if (!(error instanceof CommandError)) throw error
-    return [{ ...meeting, figure: error.message, state: 'missed', advice: error.hint }]
+    return [{ ...meeting, measured: error.message, state: 'missed', advice: error.hint }]
   }
 }
 
@@ -160,13 +248,13 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     goal: 'errors, latency by region, availability, loss and partitions',
   }
   if (findAdminToken(base) === undefined)
-    return [{ ...row, figure: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' }]
-  const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').ask<{
-    goals: (Omit<Row, 'figure'> & { value: string })[]
+    return [{ ...row, measured: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' }]
+  const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').request<{
+    goals: (Omit<Row, 'measured'> & { value: string })[]
     hasWebhook: boolean
   }>('GET', 'network/metrics', { range: 'day' })
-  const rows = goals.map(({ value: figure, ...rest }): Row => {
-    const goal = { ...rest, figure }
+  const rows = goals.map(({ value: measured, ...rest }): Row => {
+    const goal = { ...rest, measured }
     const name = `${goal.name}, last day`
     if (goal.state !== 'unknown') return { ...goal, name }
     const state = goal.name === OF_CLOUDFLARE && !isDeployed ? 'deploy' : 'unknown'
@@ -177,7 +265,7 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     ...rows,
     {
       ...alerts,
-      figure: `ALERT_URL is ${hasWebhook ? 'set' : 'not set'}`,
+      measured: `ALERT_URL is ${hasWebhook ? 'set' : 'not set'}`,
       state: hasWebhook ? 'met' : 'missed',
     },
   ]

@@ -5,8 +5,7 @@ import { connect } from '../client/index.ts'
 
 import { tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { type Nat, natKind, stunServers } from './stun.ts'
-import { type Credentials, tryTurn } from './turn.ts'
+import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
 
 /** Signatures of a client contain its time. Above this difference, the edge refuses them. */
 const CLOCK_TOLERANCE_S = 60
@@ -27,7 +26,7 @@ interface Bootstrap {
 /** Throws a CommandError at the first thing that keeps peers apart. */
 export async function doctor(url: string): Promise<void> {
   const base = new URL(url.endsWith('/') ? url : `${url}/`)
-  const { bootstrap, roundTripMs, clockOffMs } = await askEdge(base)
+  const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
   await checkQuota(base)
@@ -67,19 +66,19 @@ export const QUOTA_ADVICE =
   'Daily quotas start again at 00:00 UTC. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in docs/operations.md.'
 
 /** Resolves to undefined if /health gives no answer. */
-export function askHealth(base: URL | string) {
+export function fetchHealth(base: URL | string) {
   return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
     .then((response) => response.json() as Promise<{ readonly status?: string; readonly reason?: string }>)
     .catch(() => undefined)
 }
 
 async function checkQuota(base: URL): Promise<void> {
-  const health = await askHealth(base)
+  const health = await fetchHealth(base)
   if (health?.status === 'quota')
     throw new CommandError(`The edge is out of quota: ${health.reason}.`, QUOTA_ADVICE)
 }
 
-export async function askEdge(base: URL) {
+export async function fetchBootstrap(base: URL) {
   const startedAtMs = Date.now()
   const response = await fetch(new URL('v1/bootstrap', base), {
     signal: AbortSignal.timeout(TIMEOUT_MS),

@@ -5,7 +5,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync
 import { delimiter, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CommandError } from './command-error.ts'
-import { keepDevVars } from './dev-vars.ts'
+import { ensureDevVars } from './dev-vars.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import type { Project } from './project.ts'
@@ -43,8 +43,8 @@ export function init(project: Project, example: string): void {
   cpSync(source, folder, { recursive: true })
   writePackageJson(project, packagesImportedBy(source))
   if (existsSync(join(source, 'worker.js')) && !project.hasWorker) writeWorkerConfig(project)
-  if (['protected-room', 'live-audience'].includes(example)) keepDevVars(folder, ['TOKEN_SECRET'])
-  if (example === 'functions') keepDevVars(folder, ['JWT_SECRET'])
+  if (['protected-room', 'live-audience'].includes(example)) ensureDevVars(folder, ['TOKEN_SECRET'])
+  if (example === 'functions') ensureDevVars(folder, ['JWT_SECRET'])
   if (!existsSync(join(folder, '.gitignore')))
     writeFileSync(join(folder, '.gitignore'), `${IGNORED.join('\n')}\n`)
   process.stdout.write('Installing the tools …\n')

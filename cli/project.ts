@@ -49,7 +49,7 @@ export class Project {
   }
 
   /** Creates a folder for Waypost's own files, which git ignores. Each command has its own, so that they can run at the same time. */
-  ownFolder(name: 'dev' | 'deploy' | 'state'): string {
+  workFolder(name: 'dev' | 'deploy' | 'state'): string {
     const path = join(this.folder, OWN_FOLDER, name)
     mkdirSync(path, { recursive: true })
     writeFileSync(join(this.folder, OWN_FOLDER, '.gitignore'), '*\n')

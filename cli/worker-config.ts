@@ -28,7 +28,7 @@ const EDGE_PATHS = ['/edge', '/edge/*']
 
 /** Returns the path of the configuration, and the name of the Worker. `site` is a built folder. */
 export async function writeWorker(project: Project, command: 'dev' | 'deploy', site: string | undefined) {
-  const folder = project.ownFolder(command)
+  const folder = project.workFolder(command)
   const own = await readSettings(project)
   const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
   const { optional, ...whole } = edgeConfig()

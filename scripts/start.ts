@@ -5,7 +5,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { keepDevVars } from '../cli/dev-vars.ts'
+import { ensureDevVars } from '../cli/dev-vars.ts'
 import { root } from './paths.ts'
 
 const PORT_DEFAULT = 8787
@@ -151,7 +151,7 @@ const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve,
 const port = await choosePort()
 const address = `http://localhost:${port}`
 const output = new Output()
-keepDevVars(root)
+ensureDevVars(root)
 const child = startWrangler(port)
 child.stdout?.on('data', (chunk: Buffer) => output.take(chunk))
 child.stderr?.on('data', (chunk: Buffer) => output.take(chunk))

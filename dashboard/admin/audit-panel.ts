@@ -12,7 +12,7 @@ const TEXT_CHARS_MAX = 800
 
 export class AuditPanel {
   readonly element: HTMLElement
-  readonly #said = make('p', { class: 'empty', role: 'status' }, 'Asking…')
+  readonly #status = make('p', { class: 'empty', role: 'status' }, 'Asking…')
   readonly #rows = make('tbody', { id: 'audit-rows' })
 
   constructor() {
@@ -21,7 +21,7 @@ export class AuditPanel {
       'section',
       { class: 'panel', 'aria-labelledby': 'audit-title' },
       make('h2', { id: 'audit-title' }, 'What administrators did'),
-      this.#said,
+      this.#status,
       scrollRegion(
         'What administrators did',
         make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows),
@@ -32,12 +32,12 @@ export class AuditPanel {
   show(entries: readonly AuditEntry[]): void {
     const more =
       entries.length > SHOWN_MAX ? `, the newest ${count(SHOWN_MAX)} of ${count(entries.length)}` : ''
-    setText(this.#said, entries.length === 0 ? 'Nothing was done yet.' : `The newest first${more}.`)
+    setText(this.#status, entries.length === 0 ? 'Nothing was done yet.' : `The newest first${more}.`)
     this.#rows.replaceChildren(...entries.slice(0, SHOWN_MAX).map(row))
   }
 
   failed({ words }: Failure): void {
-    setText(this.#said, `This cannot be shown: ${words}`)
+    setText(this.#status, `This cannot be shown: ${words}`)
   }
 }
 

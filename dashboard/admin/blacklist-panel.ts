@@ -9,7 +9,26 @@ import type { BlacklistEntry } from '../edge/responses.ts'
 import { count, dateTime, shortId } from '../format.ts'
 import { columnHead, scrollRegion } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { REASONS, reasonWords, untilWords } from './reasons.ts'
+
+// Why a peer is on the blacklist, and until when, in words.
+
+const REASONS: Readonly<Record<string, string>> = {
+  admin: 'Added by an administrator',
+  flooding: 'Floods the edge',
+  forged: 'Forges what others sign',
+  malformed: 'Sends malformed messages',
+  unexpected: 'Sends unexpected messages',
+  'too-large': 'Sends messages that are too large',
+}
+
+const CODE_CHARS_MAX = 40
+
+/** An unknown reason comes from an edge of another version. */
+function reasonWords(reason: string): string {
+  return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? sanitize(reason, CODE_CHARS_MAX)
+}
+
+const untilWords = (untilMs: number | null) => (untilMs === null ? 'for good' : dateTime(untilMs))
 
 const NOTE_CHARS_MAX = 500
 
@@ -36,7 +55,7 @@ export class BlacklistPanel {
     maxlength: String(NOTE_CHARS_MAX),
   })
   readonly #problem = make('p', { class: 'problem', id: 'blacklist-problem', role: 'alert' })
-  readonly #said = make('p', { class: 'empty', id: 'blacklist-said', role: 'status' }, 'Asking…')
+  readonly #status = make('p', { class: 'empty', id: 'blacklist-said', role: 'status' }, 'Asking…')
   readonly #rows = make('tbody', { id: 'blacklist-rows' })
   #network = ''
 
@@ -53,19 +72,19 @@ export class BlacklistPanel {
       make('h2', { id: 'blacklist-title' }, 'Blacklist'),
       this.#form(),
       this.#problem,
-      this.#said,
+      this.#status,
       scrollRegion('Peers on the blacklist', table),
     )
   }
 
   show(network: string, entries: readonly BlacklistEntry[]): void {
     this.#network = network
-    setText(this.#said, summaryOf(entries.length))
+    setText(this.#status, summaryOf(entries.length))
     this.#rows.replaceChildren(...entries.map((entry) => this.#row(entry)))
   }
 
   failed({ words }: Failure): void {
-    setText(this.#said, `The list cannot be shown: ${words}`)
+    setText(this.#status, `The list cannot be shown: ${words}`)
   }
 
   #form(): HTMLFormElement {

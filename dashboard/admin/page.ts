@@ -22,15 +22,15 @@ class AdminPage implements Page {
   readonly #audit = new AuditPanel()
   readonly #blacklist: BlacklistPanel
   #network: string | undefined
-  #asked = new AbortController()
+  #loading = new AbortController()
 
   constructor(place: HTMLElement) {
     this.#blacklist = new BlacklistPanel({
-      changed: () => void this.#ask(),
+      changed: () => void this.#load(),
       refused: (failure) => this.#token.refuse(failure.words),
     })
     const again = make('button', { type: 'button', id: 'admin-again' }, 'Ask again')
-    again.addEventListener('click', () => void this.#ask())
+    again.addEventListener('click', () => void this.#load())
     this.#panels.append(this.#blacklist.element, this.#audit.element, make('p', {}, again))
     place.append(
       make('div', { class: 'page-head' }, make('h2', {}, 'Administration'), this.#networks.element),
@@ -40,7 +40,7 @@ class AdminPage implements Page {
     )
     adminToken.listen(() => {
       this.#token.refresh()
-      void this.#ask()
+      void this.#load()
     })
   }
 
@@ -48,17 +48,17 @@ class AdminPage implements Page {
     this.#network = networkIn(rest)
     if (this.#network === undefined) this.#networks.refuse()
     else this.#networks.show(this.#network)
-    void this.#ask()
+    void this.#load()
   }
 
   hide(): void {
-    this.#asked.abort()
+    this.#loading.abort()
   }
 
-  async #ask(): Promise<void> {
-    this.#asked.abort()
+  async #load(): Promise<void> {
+    this.#loading.abort()
     const asked = new AbortController()
-    this.#asked = asked
+    this.#loading = asked
     const network = this.#network
     const may = network !== undefined && adminToken.value !== undefined
     this.#panels.hidden = !may

@@ -13,13 +13,13 @@ import { answerClose } from './websocket.ts'
 
 export interface CompatState<Saved> {
   saved?: Saved
-  heardAtMs: number
+  activeAtMs: number
 }
 
 /** Raise this when `CompatState` changes, or what any object saves in it. */
-export const COMPAT_VERSION = 1
+export const COMPAT_VERSION = 2
 /** The time of a socket's last frame is saved with this precision, as a share of its allowed silence. Saving is slow. */
-const HEARD_PRECISION = 0.2
+const ACTIVITY_PRECISION = 0.2
 const decoder = new TextDecoder()
 
 export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
@@ -57,7 +57,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       for (const socket of this.all.keys()) this.isAlive(socket)
       if (!this.admits(newcomer.caller)) return new Response(null, { status: 503 })
     }
-    this.add(newcomer, { heardAtMs: Date.now() })
+    this.add(newcomer, { activeAtMs: Date.now() })
     onOpen?.(newcomer.socket)
     void this.closeIfBanned(newcomer.socket)
     return undefined
@@ -67,7 +67,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return this.of(socket)?.saved
   }
 
-  keep(socket: WebSocket, saved: Saved): void {
+  saveValue(socket: WebSocket, saved: Saved): void {
     const state = this.of(socket)
     if (state !== undefined) state.saved = saved
     this.save(socket)
@@ -78,8 +78,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     const [nowMs, limits] = [Date.now(), this.#limits]
     const state = this.#withAccess(socket, nowMs)
     if (state === undefined) return false
-    if (nowMs - state.heardAtMs > limits.silenceMs * HEARD_PRECISION) {
-      state.heardAtMs = nowMs
+    if (nowMs - state.activeAtMs > limits.silenceMs * ACTIVITY_PRECISION) {
+      state.activeAtMs = nowMs
       this.save(socket)
     }
     if (limits.dropsExcess) {
@@ -117,7 +117,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   isAlive(socket: WebSocket, nowMs = Date.now()): boolean {
     const state = this.#withAccess(socket, nowMs)
     if (state === undefined) return false
-    return !this.isSilent(socket, nowMs, state.heardAtMs) || super.exceeded(socket, 'vanished')
+    return !this.isSilent(socket, nowMs, state.activeAtMs) || super.exceeded(socket, 'vanished')
   }
 
   /** Only malformed frames count as offences. An attacker can make an honest client answer too fast, or read too slowly. */

@@ -64,16 +64,16 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   }
 
   /** Passes a question of the Worker to a feature's part of this object. */
-  askFeature(feature: string, question: unknown): unknown {
-    return this.#parts.get(feature)?.ask?.(question)
+  requestFeature(feature: string, query: unknown): unknown {
+    return this.#parts.get(feature)?.request?.(query)
   }
 
   protected rowsOfFeatures(event: string): number {
     return [...this.#parts.values()].reduce((rows, part) => rows + (part.rowsFor?.(event) ?? 0), 0)
   }
 
-  protected tellFeatures(event: string): void {
-    for (const part of this.#parts.values()) part.hear?.(event)
+  protected notifyFeatures(event: string): void {
+    for (const part of this.#parts.values()) part.onEvent?.(event)
   }
 
   /** Calls a method and measures the time. Only the Worker uses it, for traced requests. */

@@ -26,9 +26,9 @@ export interface ObjectFeature {
 
 export interface ObjectPart {
   /** Answers the same feature of the Worker. */
-  ask?(question: unknown): unknown
+  request?(query: unknown): unknown
   /** Hears an event of the object's own feature. */
-  hear?(event: string): void
+  onEvent?(event: string): void
   /** Returns the rows that hearing this event may write, so that whoever causes it can pay for them. */
   rowsFor?(event: string): number
 }

@@ -1,6 +1,31 @@
 // How one Durable Object calls another. Cloudflare's rules are that a stub stays broken after a failure, and that a call must not be
 // repeated if its error has `overloaded` set (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
 
+import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
+
+// Lets an object call the other objects of its class and network, which are named `network/number`.
+
+export class Shards<Shard> {
+  /** The number of the calling object. */
+  readonly index: number
+  readonly #self: Shard
+  readonly #others: OrderedCalls<number, Shard>
+
+  constructor(ctx: { readonly id: { readonly name?: string | undefined } }, namespace: { getByName(name: string): Shard }, self: Shard) {
+    const { name = '' } = ctx.id
+    const network = networkOfRoom(name)
+    this.index = Number(name.slice(network.length + 1))
+    this.#others = new OrderedCalls((number) => namespace.getByName(roomObjectName(network, `${number}`)))
+    this.#self = self
+  }
+
+  /** A call of the own object runs at once. */
+  call<Result>(number: number, use: (shard: Shard) => Promise<Result> | Result): Promise<Result> | Result {
+    if (number === this.index) return use(this.#self)
+    return this.#others.call(number, use)
+  }
+}
+
 /** Repeats a failed call once, because its object may just have restarted. `call` must take a new stub, and be safe to run twice. */
 export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> {
   return call().catch((error) => {

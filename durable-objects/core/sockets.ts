@@ -16,16 +16,37 @@ import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
-import {
-  connectionsMax,
-  type ProtectionSettings,
-} from '../../protocol/core/edge/rate-limit/connection-limit.ts'
+import { connectionsMax, type ProtectionSettings } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { RENEW_LEASE, type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { Admissions } from './admissions.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
-import type { Refusal } from './feature.ts'
+import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
+
+// Asks all features whether a peer may connect to an object, and tells them what it does there.
+
+export class Admissions implements PeerAdmission {
+  readonly #all: readonly PeerAdmission[]
+
+  constructor(object: ConnectedObject) {
+    this.#all = EdgeObject.features.flatMap((feature) => feature.admit?.(object) ?? [])
+  }
+
+  admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
+    const answers = this.#all.map((each) => each.admit(peer))
+    const isRefusal = (answer: (typeof answers)[number]) => answer !== undefined
+    if (!answers.some((answer) => answer instanceof Promise)) return answers.find(isRefusal)
+    return Promise.all(answers).then((known) => known.find(isRefusal))
+  }
+
+  peerActive(peer: Uint8Array): void {
+    for (const each of this.#all) each.peerActive(peer)
+  }
+
+  dropped(peer: Uint8Array, reason: string): void {
+    for (const each of this.#all) each.dropped(peer, reason)
+  }
+}
 
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
@@ -248,11 +269,11 @@ export class Sockets<State> {
     )
   }
 
-  /** `heardAtMs` is the last sign of life other than a ping. */
-  isSilent(socket: WebSocket, nowMs: number, heardAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
+  /** `activeAtMs` is the last sign of life other than a ping. */
+  isSilent(socket: WebSocket, nowMs: number, activeAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
     return (
-      heardAtMs < sinceMs && (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
+      activeAtMs < sinceMs && (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
     )
   }
 

@@ -1,14 +1,19 @@
 // Bounds the bytes that wait in an object's memory for clients that do not read them: for each socket, each address, and in all.
 // Closing a socket does not free them (workerd 1.20261208.1), so closed sockets count too. Decision 24 says more.
 
-import {
-  UNREAD_ADDRESS_SHARE,
-  UNREAD_COUNT_EVERY,
-  UNREAD_CROWDED_AT,
-  UNREAD_MAX,
-  UNREAD_MAX_CROWDED,
-  UNREAD_RESTART_MS,
-} from '../../protocol/core/edge/compat/limits.ts'
+import { KIB, MIB } from '../../protocol/core/base/units.ts'
+
+/** Unread bytes of one socket, besides its largest frame. Above: `slow-reader`. */
+const UNREAD_MAX = MIB
+/** While an object has more unread bytes than this, a socket may have only `UNREAD_MAX_CROWDED`. */
+const UNREAD_CROWDED_AT = 8 * MIB
+const UNREAD_MAX_CROWDED = 32 * KIB
+/** An object that stays above `objectUnreadMax` for this time restarts, because nothing else frees the bytes. */
+const UNREAD_RESTART_MS = 5_000
+/** An address with this share of `objectUnreadMax` gets no further frame or socket. So it cannot force a restart alone. */
+const UNREAD_ADDRESS_SHARE = 0.25
+/** An object adds up the unread bytes of all sockets each time it has sent this much. */
+const UNREAD_COUNT_EVERY = 2 * MIB
 
 interface Backlog {
   /** Weak, because `bufferedAmount` keeps its value after the connection has broken. */

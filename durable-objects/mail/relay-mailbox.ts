@@ -141,7 +141,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
     this.#sendToOwner([encodeMail(ready)])
-    this.tellFeatures(MAILBOX_EVENT.ownerConnected)
+    this.notifyFeatures(MAILBOX_EVENT.ownerConnected)
     const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
     this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
     return undefined
@@ -217,7 +217,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
     if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerAway)
-      this.tellFeatures(MAILBOX_EVENT.mailWaits)
+      this.notifyFeatures(MAILBOX_EVENT.mailWaits)
     return { outcome, id: proven.id }
   }
 
@@ -288,7 +288,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Another device of the owner takes over this mailbox. */
   deletePrekeys(): void {
     this.#owner.deletePrekeys()
-    this.tellFeatures(MAILBOX_EVENT.deviceReplaced)
+    this.notifyFeatures(MAILBOX_EVENT.deviceReplaced)
   }
 
   /** Called by the health route and by tests. Writes nothing. */

@@ -9,7 +9,7 @@ import { rootOf, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-sp
 import { readSigned } from '../../protocol/dht/records/signed-record.ts'
 import type { Key, ShardRequest } from '../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../workers/dht/shard-client.ts'
-import { askWith } from '../core/rooms.edge.ts'
+import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
 import { announces, newPeer, ORIGIN, RECORD_TYPE, randomBytes, signs } from './http.edge.ts'
 

@@ -3,8 +3,11 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
-import { CALL_TIMEOUT_MS, OBJECT_CALLS_MIN } from '../../protocol/core/edge/circuit-breaker/limits.ts'
-import { deployedWith } from '../core/rooms.edge.ts'
+import {
+  CALL_TIMEOUT_MS,
+  OBJECT_CALLS_MIN,
+} from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { Figures } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
 import { allows, asOwner } from './http.edge.ts'
@@ -36,7 +39,7 @@ describe('mailbox that fails', () => {
     expect(Number(headers.get('Retry-After'))).toBe(Math.ceil((body.error.retryAfterMs ?? 0) / 1_000))
     for (let i = 0; i < 30; i++) expect((await reads(good)).status).toBe(200)
     const figures = await Figures.read()
-    expect(figures.value('waypost_doubtful_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
+    expect(figures.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
     expect(figures.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
     const calls = (outcome: string) =>
       figures.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
@@ -48,7 +51,7 @@ describe('mailbox that fails', () => {
     await vi.waitFor(well, { timeout: 20_000, interval: 100 })
     await well()
     const after = await Figures.read()
-    expect(after.value('waypost_doubtful_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)
+    expect(after.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)
   })
 
   it('circuit breaker: a call that hangs times out, and the client gets a retry time', {

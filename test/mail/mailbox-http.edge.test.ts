@@ -7,7 +7,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
-import { deployedWith } from '../core/rooms.edge.ts'
+import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, publishes, put } from './http.edge.ts'

@@ -3,7 +3,7 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import type { AttemptInfo, PathInfo } from '../../protocol/core/edge/bootstrap.ts'
-import { askWith } from '../core/rooms.edge.ts'
+import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { passFor } from '../support/passes.ts'
 import { metricsObject, service } from './network.edge.ts'
 

@@ -1,7 +1,7 @@
 // Metrics of single networks in GET /metrics.
 
 import { describe, expect, it, vi } from 'vitest'
-import { deployedWith } from '../core/rooms.edge.ts'
+import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { keyOf, peerOf, valueRecord } from '../dht/sample-records.ts'
 import { askShard } from '../dht/shard-objects.edge.ts'
 import { allows, put } from '../mail/http.edge.ts'

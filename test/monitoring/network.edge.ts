@@ -6,7 +6,7 @@ import { bookkeeper, bookkeeperName } from '../../protocol/core/edge/bookkeeper.
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { type ClientReport, encodeReport } from '../../protocol/monitoring/client-report.ts'
 import { linkMetrics } from '../../protocol/monitoring/room-monitor.ts'
-import { deployedWith } from '../core/rooms.edge.ts'
+import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { ask } from '../support/edge/request.ts'
 import type { RoomSocket } from '../support/edge/socket.ts'
 import type { summaryOf } from './summaries.ts'

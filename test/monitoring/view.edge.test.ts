@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { TOPOLOGY_LINKS_MAX, WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
-import { askWith } from '../core/rooms.edge.ts'
+import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network.edge.ts'
@@ -217,7 +217,9 @@ describe('GET /network/events', () => {
 
   it('network events: count as sockets of their address, while they are new and while they are open', async () => {
     const open = (from: string) =>
-      askWith({ RATE_CONNECTIONS: 2 }, `${ORIGIN}/network/events`, { headers: { 'CF-Connecting-IP': from } })
+      askWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, `${ORIGIN}/network/events`, {
+        headers: { 'CF-Connecting-IP': from },
+      })
     const attack = () => open('203.0.113.1')
     const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => clock.mockRestore())

@@ -5,7 +5,7 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { DEV_VARS, keepDevVars } from '../../cli/dev-vars.ts'
+import { DEV_VARS, ensureDevVars } from '../../cli/dev-vars.ts'
 import { parseSecret } from '../../protocol/core/admission/keys.ts'
 import { problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../scripts/wrangler-vars.ts'
@@ -25,22 +25,22 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
 it('local settings: are created with a valid secret', () => {
-  expect(keepDevVars(folder)).toBe(true)
+  expect(ensureDevVars(folder)).toBe(true)
   expect(secretIn(text())).toHaveLength(32)
   expectPrivate()
 })
 
 it('local settings: stay the same the next time', () => {
-  keepDevVars(folder)
+  ensureDevVars(folder)
   const before = text()
-  expect(keepDevVars(folder)).toBe(false)
+  expect(ensureDevVars(folder)).toBe(false)
   expect(text()).toBe(before)
 })
 
 it('local settings: are added to an existing file, and leave its lines unchanged', () => {
   writeFileSync(path(), '# PASS_SECRET=no\nOTHER=1')
   chmodSync(path(), 0o644)
-  expect(keepDevVars(folder)).toBe(true)
+  expect(ensureDevVars(folder)).toBe(true)
   expect(text().startsWith('# PASS_SECRET=no\nOTHER=1\n')).toBe(true)
   expect(secretIn(text())).toHaveLength(32)
   expectPrivate()
@@ -49,12 +49,12 @@ it('local settings: are added to an existing file, and leave its lines unchanged
 it("local settings: never replace the user's own", () => {
   const own = 'PASS_SECRET="own"\nADMIN_TOKEN=own\nNETWORK_VIEW=admin\nREPORT_EVERY_MS=0\n'
   writeFileSync(path(), own)
-  expect(keepDevVars(folder)).toBe(false)
+  expect(ensureDevVars(folder)).toBe(false)
   expect(text()).toBe(own)
 })
 
 it('local settings: are valid for the edge', () => {
-  keepDevVars(folder)
+  ensureDevVars(folder)
   const vars = Object.fromEntries(
     [...text().matchAll(/^(\w+)=(.*)$/gm)].map(([, name, value]) => [name, value]),
   )

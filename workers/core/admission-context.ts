@@ -30,12 +30,12 @@ const load = new PassLoad()
 
 // Values, not promises: a promise of one request may never resolve for another.
 let suite: PlatformSuite | undefined
-interface KeptRing {
+interface CachedRing {
   readonly secret: string | undefined
   readonly previous: string | undefined
   readonly ring: KeyRing
 }
-let kept: KeptRing | undefined
+let cached: CachedRing | undefined
 
 export interface PassCheck {
   readonly hash: Hash
@@ -48,10 +48,10 @@ const hash = nativeHash(subtle, keptHmacKeys(subtle, 2))
 
 export async function passCheck(env: Env): Promise<PassCheck> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
-  let known = kept
+  let known = cached
   if (known === undefined || known.secret !== secret || known.previous !== previous) {
     known = { secret, previous, ring: await keyRing(hash, env) }
-    kept = known
+    cached = known
   }
   return { hash, ring: known.ring }
 }

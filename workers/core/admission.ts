@@ -17,7 +17,7 @@ import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'
 import { admitNewcomer, type EdgeContext, minProofOfWorkBits, type PeerAccess } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
-import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-buckets.ts'
+import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
 import type { HttpRefusal } from './refusal.ts'
 
 /** A peer that has proven who it is, and the access token that it showed, which is not verified yet. */
@@ -72,14 +72,14 @@ export async function issuePass(
   const takeFree = () =>
     context.bits(nowMs) === 0 ||
     (context.isCalm(nowMs) && takeFreePass(env, limitedAddress(c.req.raw, env), nowMs))
-  const given = await decidePass(
+  const issued = await decidePass(
     context,
     body,
     { origin, network: c.get('network'), socket, bitsMin: minProofOfWorkBits(c), takeFree },
     nowMs,
   )
-  if (typeof given !== 'string') context.load.note(nowMs)
-  return given
+  if (typeof issued !== 'string') context.load.note(nowMs)
+  return issued
 }
 
 /**
@@ -100,25 +100,29 @@ export async function authenticateSocket(
   if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
   const session = await sessionOf((await passCheck(c.env)).hash, join.peer, join.session)
   c.set('join', { ...join, session })
-  if (pass.length !== PASS_REQUEST_LETTERS) return authenticate(c, pass, token, right, join.peer)
-  const given = await firstPass(c, pass, socketOfRoom(room, session))
-  if (typeof given !== 'string') return given
-  c.set('newPass', given)
-  return authenticate(c, given, token, right, join.peer)
+  if (pass.length !== PASS_REQUEST_LENGTH) return authenticate(c, pass, token, right, join.peer)
+  const issued = await firstPass(c, pass, socketOfRoom(room, session))
+  if (typeof issued !== 'string') return issued
+  c.set('newPass', issued)
+  return authenticate(c, issued, token, right, join.peer)
 }
 
-const PASS_REQUEST_LETTERS = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
+const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
 
 /** Returns the pass for the request that a first visitor shows in place of one, or the refusal. */
-async function firstPass(c: EdgeContext, shown: string, socket: Uint8Array): Promise<string | HttpRefusal> {
-  const body = fromBase64url(shown)
+async function firstPass(
+  c: EdgeContext,
+  presented: string,
+  socket: Uint8Array,
+): Promise<string | HttpRefusal> {
+  const body = fromBase64url(presented)
   if (body === undefined) return passRefusal('pass-malformed')
-  const given = await issuePass(c, body, socket)
-  if (typeof given !== 'string') {
+  const issued = await issuePass(c, body, socket)
+  if (typeof issued !== 'string') {
     const [, full, message = '', options] = (await admitNewcomer(c)) ?? []
-    return full === undefined ? given.pass : [429, 'edge-busy', message, options ?? {}]
+    return full === undefined ? issued.pass : [429, 'edge-busy', message, options ?? {}]
   }
-  const code = passCode(given)
+  const code = passCode(issued)
   if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
   // The client makes its next request for a pass from this challenge.
   return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
@@ -145,23 +149,23 @@ export async function authenticateRequest(
   right: Right,
   owner: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const [scheme, shown, ...more] = (c.req.header('Authorization') ?? '').split(' ')
-  if (scheme?.toLowerCase() !== 'bearer' || shown === undefined || more.length > 0)
+  const [scheme, presented, ...more] = (c.req.header('Authorization') ?? '').split(' ')
+  if (scheme?.toLowerCase() !== 'bearer' || presented === undefined || more.length > 0)
     return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
-  const { pass, token } = splitCredentials(shown)
+  const { pass, token } = splitCredentials(presented)
   return authenticate(c, pass, token, right, owner)
 }
 
 async function authenticate(
   c: EdgeContext,
-  shown: string,
+  presented: string,
   token: string | undefined,
   right: Right,
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
   const { hash, ring } = await passCheck(c.env)
   const terms = { network: c.get('network'), ...(subject && { subject }) }
-  const pass = await checkPass(hash, ring, shown, terms, Date.now())
+  const pass = await checkPass(hash, ring, presented, terms, Date.now())
   if (typeof pass === 'string') return passRefusal(passCode(pass))
   if ((pass.capabilities & CAPABILITY[CAPABILITY_OF[right]]) === 0) return passRefusal('pass-foreign')
   return { pass, token }

@@ -14,10 +14,10 @@ import { prepareSuite } from './admission-context.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
-import { measure, shedLoad } from './metrics/middleware.ts'
+import { measure } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
-import { shedEarly } from './middleware/load-shedding.ts'
+import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
@@ -27,6 +27,12 @@ import { settings, turnProblem } from './settings/settings.ts'
 import { checkBody, checkParameters } from './validation.ts'
 
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
+/**
+ * The checks that every request must pass, cheapest first. The first refusal ends the request. Load shedding runs before and after this
+ * list (`shedEarly` and `shedLoad`), and the route's own checks come last (`checkRoute`).
+ */
+const REQUEST_CHECKS = [checkRequest, applyFeatureFilters, checkRates, refuseDisabled, refuseUnlistedNetwork]
+
 const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
 const PRIORITIES: Readonly<Record<string, Priority>> = { PUT: 'normal', POST: 'normal', DELETE: 'normal' }
 
@@ -39,7 +45,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const environmentOf = meterObjects(objects)
   const problemOf = settingsChecker(features)
 
-  const tell = (exchange: Exchange) => {
+  const notifyFeatures = (exchange: Exchange) => {
     for (const feature of features) feature.answered?.(exchange)
     return exchange.response
   }
@@ -59,7 +65,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     c.set('route', route)
     c.set('fetchSelf', async (request) => {
       const context = c.executionCtx
-      return tell({ request, response: await app.fetch(request, env, context), env, context })
+      return notifyFeatures({ request, response: await app.fetch(request, env, context), env, context })
     })
     c.set('priority', route?.priority ?? PRIORITIES[method] ?? 'low')
     if (current !== undefined) c.set('settings', current)
@@ -71,7 +77,11 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
-    return (await refusalOf(c)) ?? shedLoad(c, next)
+    for (const stage of REQUEST_CHECKS) {
+      const refusal = await stage(c)
+      if (refusal !== undefined) return refusal
+    }
+    return shedLoad(c, next)
   }
 
   app.use(nameRequest, enter, responseHeaders, check, completeAudit)
@@ -93,7 +103,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   return {
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
       const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
-      return tell({ request, response, env, context })
+      return notifyFeatures({ request, response, env, context })
     },
   }
 }
@@ -108,13 +118,7 @@ function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   prepareSuite()
 }
 
-/** Runs the checks that apply to every route. */
-async function refusalOf(c: EdgeContext): Promise<Response | undefined> {
-  const refused = checkRequest(c) ?? (await filter(c)) ?? (await checkRates(c))
-  return refused ?? refuseDisabled(c) ?? refuseUnlistedNetwork(c)
-}
-
-async function filter(c: EdgeContext): Promise<Response | undefined> {
+async function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
   for (const feature of c.get('features')) {
     const refused = feature.filter && (await feature.filter(c))
     if (refused !== undefined) return refused

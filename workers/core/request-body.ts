@@ -1,7 +1,6 @@
 // Reads the bodies of requests, up to a maximum length.
 
-const OCTETS = 'application/octet-stream'
-const JSON_TYPE = 'application/json'
+import { JSON_TYPE, OCTETS } from './schema.ts'
 
 /** Returns true for bytes, and for a body without a type, which browsers can send to another origin without a preflight. */
 export function isOctets(request: Request): boolean {
@@ -22,15 +21,18 @@ export async function readExactly(request: Request, length: number): Promise<Uin
   return body?.length === length ? body : undefined
 }
 
-/** Returns the body, or undefined if it is longer than `most`. */
-export async function readAtMost(request: Request | Response, most: number): Promise<Uint8Array | undefined> {
-  if (Number(request.headers.get('Content-Length') ?? 0) > most) return undefined
+/** Returns the body, or undefined if it is longer than `bytesMax`. */
+export async function readAtMost(
+  request: Request | Response,
+  bytesMax: number,
+): Promise<Uint8Array | undefined> {
+  if (Number(request.headers.get('Content-Length') ?? 0) > bytesMax) return undefined
   if (request.body === null) return new Uint8Array()
   const chunks: Uint8Array[] = []
   let length = 0
   for await (const chunk of request.body as ReadableStream<Uint8Array>) {
     length += chunk.length
-    if (length > most) return undefined // Leaving the loop cancels the rest.
+    if (length > bytesMax) return undefined // Leaving the loop cancels the rest.
     chunks.push(chunk)
   }
   const body = new Uint8Array(length)

@@ -3,7 +3,7 @@
 // Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another
 // object than the one that the caller's token was checked for, so these checks are part of access control.
 
-import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/request-limits.ts'
+import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { refuse } from './refusal.ts'
 import { isJson, readAtMost } from './request-body.ts'

@@ -52,7 +52,7 @@ export interface MailboxStub extends LeaseStub {
   devices(): Promise<readonly ListedDevice[]>
   addDevice(id: string, payer: Payer): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
   deletePrekeys(): Promise<void>
-  askFeature(feature: string, question: unknown): Promise<unknown>
+  requestFeature(feature: string, question: unknown): Promise<unknown>
 }
 
 export const mailboxQuery = {

@@ -1,7 +1,7 @@
 // Changes of a network as server-sent events. The Worker compares what it sees every few seconds, while a client
 // reads. So a watcher keeps no Durable Object awake.
 
-import type { Listing } from '../../protocol/admin/blacklist/types.ts'
+import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { blacklistOf } from '../admin/blacklist/index.ts'
@@ -28,7 +28,7 @@ browsers then reconnect. Ids of events count from 1 in each stream. Data is JSON
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
 
-Callers that see only totals get \`health\` and \`refusals\`. A stream counts as a socket for \`RATE_CONNECTIONS\`.`
+Callers that see only totals get \`health\` and \`refusals\`. A stream counts as a socket for \`SOCKETS_PER_ADDRESS_MAX\`.`
 
 export const eventRoutes: Routes = {
   'GET /network/events': {

@@ -3,7 +3,7 @@
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
-import { connectionWaitMs } from '../core/middleware/rate-buckets.ts'
+import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
 
 interface OpenStream {
   readonly address: string
@@ -17,7 +17,7 @@ const countByAddress = new Map<string, number>()
 /** Counts a new stream until it is released or its time ends. Returns a time to wait if the address has too many. */
 export function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
   const address = limitedAddress(c.req.raw, c.env)
-  const most = c.get('settings').RATE_CONNECTIONS
+  const most = c.get('settings').SOCKETS_PER_ADDRESS_MAX
   if (address === undefined || most === 0) return { release() {} }
   const nowMs = Date.now()
   for (const stream of streams) {

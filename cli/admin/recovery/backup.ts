@@ -52,7 +52,7 @@ export async function listObjects(api: AdminApi, network: string | undefined): P
   const all: StoredObject[] = []
   for (;;) {
     const query = { network, ...all.at(-1) }
-    const { objects } = await api.ask<{ objects: StoredObject[] }>('GET', 'v1/backup/objects', query)
+    const { objects } = await api.request<{ objects: StoredObject[] }>('GET', 'v1/backup/objects', query)
     if (objects.length === 0) return all
     all.push(...objects)
   }
@@ -97,4 +97,4 @@ async function* readObject(
 }
 
 const readPage = (api: AdminApi, object: StoredObject, cursor?: string) =>
-  api.ask<Page>('GET', STORAGE, { ...object, cursor })
+  api.request<Page>('GET', STORAGE, { ...object, cursor })

@@ -11,7 +11,7 @@ import { connect, type Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../../protocol/mail/frames.ts'
-import { patiently, tokenFor } from '../../admin-api.ts'
+import { tokenFor, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { inParallel, showProgress } from './progress.ts'
 
@@ -48,7 +48,7 @@ export class DrillData {
   }
 
   async open(network: string): Promise<void> {
-    const { access } = await patiently<{ access: string }>(this.#edge, () =>
+    const { access } = await withRetries<{ access: string }>(this.#edge, () =>
       fetch(new URL('v1/bootstrap', this.#edge)),
     )
     if (access !== 'open' && !process.env.TOKEN_SECRET)
@@ -64,7 +64,7 @@ export class DrillData {
       const key = randomBytes(32)
       const body = JSON.stringify({ keys: [key.toString('base64url')], strangers: false })
       const headers = { 'Content-Type': 'application/json' }
-      await this.#ask(host, `v1/mailboxes/${host.self.id}/access`, { method: 'PUT', headers, body })
+      await this.#request(host, `v1/mailboxes/${host.self.id}/access`, { method: 'PUT', headers, body })
       this.#mailboxes.push({ host, edge: clientOf(client).parts.edges.current, key, messages: new Set() })
     }
   }
@@ -89,7 +89,7 @@ export class DrillData {
       const unread = new Set(messages)
       for (let query = '', more = true; more; ) {
         type Answer = { messages: { envelope: string }[]; cursor: string; more: boolean }
-        const page = await this.#ask<Answer>(host, `v1/mailboxes/${host.self.id}/messages${query}`, {})
+        const page = await this.#request<Answer>(host, `v1/mailboxes/${host.self.id}/messages${query}`, {})
         for (const { envelope } of page.messages)
           unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
         ;[query, more] = [`?cursor=${page.cursor}`, page.more]
@@ -103,7 +103,7 @@ export class DrillData {
         if (!response.ok && response.status !== 404) return response
         return Response.json(peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key)
       }
-      if (!(await patiently<boolean>(this.#edge, read))) missing++
+      if (!(await withRetries<boolean>(this.#edge, read))) missing++
     })
     return missing
   }
@@ -152,10 +152,10 @@ export class DrillData {
         .on('error', () => resolve(false))
         .end(body)
     })
-    if (!isStored) await this.#ask(host, path, { method, body })
+    if (!isStored) await this.#request(host, path, { method, body })
   }
 
-  #ask<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
-    return patiently(this.#edge, () => host.fetch(path, { ...init, withPass: true }))
+  #request<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
+    return withRetries(this.#edge, () => host.fetch(path, { ...init, withPass: true }))
   }
 }

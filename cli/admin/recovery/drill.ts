@@ -98,7 +98,7 @@ function check(count: number, noun: string, problem: string): void {
 }
 
 async function erase(api: AdminApi, network: string): Promise<void> {
-  await inParallel(await listObjects(api, network), (object) => api.ask('DELETE', STORAGE, { ...object }))
+  await inParallel(await listObjects(api, network), (object) => api.request('DELETE', STORAGE, { ...object }))
 }
 
 /** Returns a hash of the schema and data of each object. */

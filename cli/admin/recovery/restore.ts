@@ -42,7 +42,7 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
   const write = async ({ content, ...page }: FilePage) => {
     const query = { ...page, restore, replace }
     const { outcome } = await api
-      .ask<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
+      .request<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
       .catch((error: Error) => {
         const hint = `${counted(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
@@ -75,7 +75,7 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   const problems: string[] = []
   let done = 0
   await inParallel(objects, async (object) => {
-    await api.ask('POST', STORAGE, { ...object, at }).catch((error: Error) => {
+    await api.request('POST', STORAGE, { ...object, at }).catch((error: Error) => {
       // One object that cannot go back must not stop the others halfway.
       if (!error.message.includes('the object refused')) throw error
       problems.push(`${object.binding} ${object.name}: ${error.message}`)

@@ -1,9 +1,11 @@
 // Finds out why a socket failed: the address may be no edge, or the network may block WebSockets.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { SOCKET_PROBE_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
 import type { Edge } from './edge.ts'
 import { closeWebSocket, openWebSocket } from './web-socket.ts'
+
+/** A test socket must get its first message within this time. Enough for a slow mobile handshake. */
+const SOCKET_PROBE_MS = 3_000
 
 /** Notes a refusal of the edge, or sets its `tunnel`. `isSilent`: the edge did not say why the socket failed. */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {

@@ -2,9 +2,12 @@
 // in requests. Only one request is under way at a time, so the order stays.
 
 import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/edge/tunnel/events.ts'
-import { TUNNEL_POST_LENGTH_MAX, TUNNEL_POST_PERIOD_MS } from '../../../protocol/core/edge/tunnel/limits.ts'
+import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
 import { watchPageHide } from '../base/page-events.ts'
 import type { EdgeAddress } from './edge-info.ts'
+
+/** The shortest time between two requests of a tunnel. An office behind a proxy shares one rate limit. */
+const TUNNEL_POST_PERIOD_MS = 50
 
 const BROKEN = { code: 1006, reason: '' }
 const EVENT_PREFIX = 'data: '

@@ -9,19 +9,17 @@ import {
   parseTurnServers,
   type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
-import {
-  TURN_ANSWER_MS,
-  TURN_AWAITED_MS,
-  TURN_FAILED_RETRY_MAX_MS,
-  TURN_FAILED_RETRY_MS,
-  TURN_RENEW_AT,
-  TURN_RENEW_SPREAD,
-} from '../../../protocol/core/edge/turn/limits.ts'
+import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../../protocol/core/edge/turn/limits.ts'
 import { type Alarm, leaseClockMs, setLeaseAlarm } from '../base/clock.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
+
+const TURN_ANSWER_MS = 10_000
+/** Wait before the next request after a failure. It doubles up to the maximum. */
+const TURN_FAILED_RETRY_MS = 2_000
+const TURN_FAILED_RETRY_MAX_MS = 120_000
 
 export interface IceSource {
   readonly edges: Edges

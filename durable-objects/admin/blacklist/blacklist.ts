@@ -4,17 +4,18 @@
 // memory, and end when the object hibernates. It stays awake for the term of a first ban.
 
 import { eq } from 'drizzle-orm'
-import { LISTING_TERMS_MS, STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
-import { BlacklistMachine } from '../../../protocol/admin/blacklist/machine.ts'
+import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
+import {
+  type AdminTerms,
+  type BlacklistEffect,
+  type BlacklistInput,
+  BlacklistMachine,
+  type BlacklistService,
+  LISTING_TERMS_MS,
+  type ListedPeers,
+  type Listing,
+} from '../../../protocol/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../protocol/admin/blacklist/offences.ts'
-import type {
-  AdminTerms,
-  BlacklistEffect,
-  BlacklistInput,
-  BlacklistService,
-  ListedPeers,
-  Listing,
-} from '../../../protocol/admin/blacklist/types.ts'
 import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,7 +1,7 @@
 // The tables of a network's blacklist.
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-import type { ListedPeers, Offender } from '../../../protocol/admin/blacklist/types.ts'
+import type { ListedPeers, Offender } from '../../../protocol/admin/blacklist/machine.ts'
 
 /** Peers that are or were banned. Offences alone are not stored. */
 export const offenders = sqliteTable('offenders', {

@@ -1,12 +1,15 @@
 // Backups, as a part of each object that stores something. An object restarts after its storage was replaced, because its memory is stale.
 
-import { BACKED_UP } from '../../../protocol/admin/recovery/limits.ts'
-import { type PageWrite, type RecoveryQuestion, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import {
+  BACKED_UP,
+  type PageWrite,
+  type RecoveryRequest,
+  storeOf,
+} from '../../../protocol/admin/recovery/pages.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
-import { BackupCatalog } from './catalog.ts'
-import { CatalogEntry } from './catalog-entry.ts'
+import { BackupCatalog, CatalogEntry } from './catalog.ts'
 import { hasData, readPage } from './reader.ts'
 import { RESTORE_KEY, writePage } from './writer.ts'
 
@@ -43,22 +46,22 @@ class Recovery implements ObjectPart {
     this.#entry = entry
   }
 
-  async ask(question: RecoveryQuestion): Promise<string | undefined> {
+  async request(query: RecoveryRequest): Promise<string | undefined> {
     const { storage } = this.#ctx
-    switch (question.kind) {
+    switch (query.kind) {
       case 'read': {
         this.#life ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
         // SQLite counts every write since the object started, including those to key-value storage.
         const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
-        return readPage(storage, question.cursor, alarmAtMs, `${this.#life}.${writes}`)
+        return readPage(storage, query.cursor, alarmAtMs, `${this.#life}.${writes}`)
       }
       case 'write':
-        return this.#write(question)
+        return this.#write(query)
       case 'mark':
-        return void storage.kv.put(RESTORE_KEY, question.restore)
+        return void storage.kv.put(RESTORE_KEY, query.restore)
       case 'rewind':
-        return this.#rewind(question.toMs)
+        return this.#rewind(query.toMs)
       case 'erase':
         await this.#entry.settled
         return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))

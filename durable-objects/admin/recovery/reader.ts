@@ -1,6 +1,6 @@
 // Reads the storage of any object in pages: its schema, the rows of all tables, and its key-value entries.
 
-import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/limits.ts'
+import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/pages.ts'
 import { fromJson, toJson } from './values.ts'
 
 /** Keys and tables of this feature begin with it, and are in no backup. */

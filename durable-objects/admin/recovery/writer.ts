@@ -1,8 +1,12 @@
 // Writes the pages of a backup into any object. Pages wait in a table of their own, and the last one replaces all data in one
 // transaction. So a restore that breaks off changes nothing. That table has no migrations, because it exists only during a restore.
 
-import { STAGED_ROW_BYTES } from '../../../protocol/admin/recovery/limits.ts'
-import type { Outcome, PageContent, PageWrite } from '../../../protocol/admin/recovery/pages.ts'
+import {
+  type Outcome,
+  type PageContent,
+  type PageWrite,
+  STAGED_ROW_BYTES,
+} from '../../../protocol/admin/recovery/pages.ts'
 import { hasData, OWN_PREFIX, quoted, tablesOf } from './reader.ts'
 import { fromJson } from './values.ts'
 

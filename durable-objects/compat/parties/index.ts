@@ -1,8 +1,159 @@
 // Puts the sockets of an application's `partyserver` classes under the edge's limits. It changes the classes in place, so that the
 // application exports them as before. The objects run the same script as the Worker, and so see the change.
 
+import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
+import { COMPAT_VERSION, CompatSockets } from '../../core/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
-import { guardParty, type PartyClass } from './party-guard.ts'
+import type { SocketSettings, Tags } from '../../core/sockets.ts'
+import { answerClose } from '../../core/websocket.ts'
+
+// Wraps the handlers of a `partyserver` object, so that each frame from and to its sockets passes the limits of `CompatSockets`.
+
+// The default limits of a PartyKit room. Its class can replace single ones with `static socketLimits`.
+
+const PARTY_LIMITS: SocketLimits = {
+  ...SIGNALING_LIMITS,
+  frameLengthMax: MIB,
+  // A game may send a frame for each picture.
+  frames: { perSecond: 200, burst: 2_000 },
+  bytes: { perSecond: MIB, burst: 8 * MIB },
+  // The application must not lose a message without notice.
+  dropsExcess: false,
+  // partysocket sends no pings.
+  silenceMs: Number.POSITIVE_INFINITY,
+}
+
+type Frame = ArrayBuffer | ArrayBufferView | string
+
+interface Connection extends WebSocket {
+  readonly uri: string | null
+}
+
+/** The parts of `Server` that are used here. The edge does not import partyserver: the application brings its own version. */
+interface Party {
+  readonly ctx: DurableObjectState
+  readonly env: SocketSettings
+  getConnections(): Iterable<Connection>
+  onConnect(connection: Connection, context: unknown): unknown
+  onMessage(connection: Connection, frame: Frame): unknown
+  onClose(connection: Connection, code: number, reason: string, wasClean: boolean): unknown
+  onError(connection: Connection, error: unknown): unknown
+  fetch(request: Request): Promise<Response>
+}
+
+interface PartyClass {
+  readonly prototype: Party
+  readonly socketLimits?: Partial<SocketLimits>
+}
+
+/** The methods besides `fetch` that can be the first to run after hibernation, or to reach a socket. */
+const ENTRY_POINTS = [
+  'webSocketMessage',
+  'webSocketClose',
+  'webSocketError',
+  'alarm',
+  'setName',
+  'broadcast',
+  'getConnection',
+  'getConnections',
+]
+
+/** partyserver accepts these sockets, and owns their tags and attachments. What the Worker knew about a client is in its URL. */
+class PartySockets extends CompatSockets<never> {
+  readonly #party: Party
+  readonly #removed = new WeakSet<WebSocket>()
+
+  constructor(party: Party, limits: SocketLimits) {
+    super(party.ctx, party.env, limits, undefined, DEFAULT_NETWORK)
+    this.#party = party
+  }
+
+  adopt(connection: WebSocket): void {
+    this.track(connection, { activeAtMs: Date.now() })
+    void this.closeIfBanned(connection)
+    connection.send = (frame) => {
+      if (this.maySend(connection, lengthOf(frame))) WebSocket.prototype.send.call(connection, frame)
+    }
+  }
+
+  override save(): void {}
+
+  protected override held(name?: string, value?: string | number): WebSocket[] {
+    if (name === undefined) return [...this.#party.getConnections()]
+    return [...this.all.keys()].filter((socket) => this.tagsOf(socket)[name] === value)
+  }
+
+  protected override readTags(socket: WebSocket): Tags {
+    const { uri } = socket as Connection
+    return { ...(uri ? socketCallerOf(uri) : {}), version: COMPAT_VERSION }
+  }
+
+  protected override attachmentOf(socket: WebSocket): unknown {
+    return this.isRestored || this.#removed.has(socket) ? null : { activeAtMs: Date.now() }
+  }
+
+  protected override detach(socket: WebSocket): void {
+    this.#removed.add(socket)
+  }
+}
+
+const guards = new WeakMap<Party, PartySockets>()
+const lengthOf = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
+
+function guardParty({ prototype, socketLimits }: PartyClass): void {
+  const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
+  const guardOf = (party: Party) => guards.get(party) ?? installGuard(party, limits)
+  for (const name of ENTRY_POINTS) {
+    const original = Reflect.get(prototype, name)
+    Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
+      guardOf(this)
+      return original.apply(this, args)
+    })
+  }
+  const { fetch } = prototype
+  prototype.fetch = async function (request) {
+    const guard = guardOf(this)
+    const isRefused = request.headers.has('Upgrade') && !guard.admits(socketCallerOf(request.url))
+    return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
+  }
+}
+
+/** Wraps the handlers of the instance, because a class may define them as fields. */
+function installGuard(party: Party, limits: SocketLimits): PartySockets {
+  const { onConnect, onMessage, onClose, onError } = party
+  const guard = new PartySockets(party, limits)
+  guards.set(party, guard)
+  for (const connection of [...guard.all.keys()]) guard.adopt(connection)
+  party.onConnect = async (connection, context) => {
+    guard.adopt(connection)
+    try {
+      await onConnect.call(party, connection, context)
+    } catch (error) {
+      // partyserver gives the client another socket, so no close event follows for this one.
+      guard.remove(connection)
+      throw error
+    }
+  }
+  party.onMessage = (connection, frame) =>
+    guard.charge(connection, lengthOf(frame)) ? onMessage.call(party, connection, frame) : undefined
+  party.onClose = async (connection, code, reason, wasClean) => {
+    try {
+      await onClose.call(party, connection, code, reason, wasClean)
+    } finally {
+      guard.remove(connection)
+      // partyserver 0.5.10 does not answer a close without a code, so the browser's `close()` hangs.
+      answerClose(connection, code, reason)
+    }
+  }
+  party.onError = (connection, error) => {
+    guard.remove(connection)
+    return onError.call(party, connection, error)
+  }
+  return guard
+}
 
 export const parties: ObjectFeature = {
   name: 'parties',

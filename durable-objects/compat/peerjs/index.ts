@@ -1,3 +1,251 @@
-// The Durable Object class that serves PeerJS clients.
+// One shard of the PeerJS server. It holds the sockets of its ids, and forwards signals to the shards of other ids.
+//
+// A signal for an absent peer waits in that peer's shard. Timers would let one socket keep all shards awake, and that time is billed.
+// So the sender's shard stops answering heartbeats automatically while one of its offers waits, and uses them as its clock.
 
-export { PeerjsShard } from './peerjs-shard.ts'
+import {
+  isRandomPeerjsId,
+  PEERJS_HEARTBEAT,
+  PEERJS_HELD_MS,
+  PEERJS_ID_HEADER,
+  PEERJS_ID_TAKEN,
+  PEERJS_OPEN,
+  PEERJS_OWNER_HEADER,
+  PEERJS_RESERVED_MS,
+  PEERJS_WAIT_MS,
+  PEERJS_WAITING_LENGTH_MAX,
+  PEERJS_WAITING_MAX,
+  type PeerjsSignal,
+  peerjsExpiryOf,
+  peerjsShardOf,
+  peerjsSignalFrom,
+} from '../../../protocol/compat/peerjs/signals.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
+import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
+import { CompatSockets } from '../../core/compat-sockets.ts'
+import { Shards } from '../../core/object-calls.ts'
+import {
+  ABNORMAL_CLOSURE,
+  type Answer,
+  type Closure,
+  type Newcomer,
+  SocketObject,
+  type SocketSettings,
+} from '../../core/sockets.ts'
+
+// Keeps the ids of disconnected clients for their owners, so that an attacker cannot take them after a crash or a forced close.
+
+interface Reservation {
+  readonly owner: string
+  /** Absent while the owner is connected. */
+  readonly untilMs?: number
+}
+
+class Reservations {
+  readonly #stored: SyncKvStorage
+  readonly #isConnected: (id: string) => boolean
+  #sweepAtMs = 0
+
+  constructor(stored: SyncKvStorage, isConnected: (id: string) => boolean) {
+    this.#stored = stored
+    this.#isConnected = isConnected
+  }
+
+  ownerOf(id: string): string | undefined {
+    if (Date.now() >= this.#sweepAtMs) this.#sweep()
+    const { owner, untilMs = Infinity } = this.#stored.get<Reservation>(id) ?? {}
+    return Date.now() < untilMs ? owner : undefined
+  }
+
+  /** Reserves the id of a connected client, in case the object crashes. */
+  reserve(id: string, owner: string): void {
+    this.#stored.put(id, { owner })
+  }
+
+  reserveBriefly(id: string, owner: string): void {
+    this.#stored.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
+  }
+
+  release(id: string): void {
+    this.#stored.delete(id)
+  }
+
+  /** Deletes expired reservations, and sets an end for those whose sockets were lost in a crash. */
+  #sweep(): void {
+    this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
+    for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
+      if (untilMs === undefined && !this.#isConnected(id)) this.reserveBriefly(id, owner)
+      else if (untilMs !== undefined && untilMs <= Date.now()) this.release(id)
+    }
+  }
+}
+
+type Delivery = 'sent' | 'waiting' | 'dropped'
+
+interface Shard {
+  deliver(signal: PeerjsSignal): Promise<Delivery> | Delivery
+  withdraw(src: string, dst: string): Promise<boolean> | boolean
+}
+
+interface Bindings extends SocketSettings, BookkeeperEnv {
+  readonly PEERJS_SHARDS: { getByName(name: string): Shard }
+}
+
+interface Claim {
+  readonly id: string
+  readonly owner: string
+  /** A client whose budget is used up still connects, but its id is not reserved for it. */
+  readonly isPaid: boolean
+}
+
+/** A reservation is written, given an end, and deleted. */
+const RESERVATION_COST = { rows: 3, bytes: 0, keptDays: 1 }
+
+export class PeerjsShard extends SocketObject<Bindings> {
+  protected readonly className = 'PeerjsShard'
+  protected readonly sockets = new CompatSockets<Claim>(
+    this.ctx,
+    this.env,
+    SIGNALING_LIMITS,
+    (_, claim, closure) => this.#leave(claim, closure),
+  )
+  readonly #socketOf = new Map<string, WebSocket>()
+  readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketOf.has(id))
+  readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
+  /** Signals for absent peers of this shard, oldest first, with the time until which each is kept. */
+  readonly #waiting = new Map<PeerjsSignal, number>()
+  #waitingLength = 0
+  /** The replies to our clients' offers that wait in some shard, oldest first, with the time at which each is due. */
+  readonly #expiries = new Map<PeerjsSignal, number>()
+
+  constructor(ctx: DurableObjectState, env: Bindings) {
+    super(ctx, env)
+    this.#answerHeartbeats()
+    for (const socket of this.sockets.all.keys())
+      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+  }
+
+  protected async accept(newcomer: Newcomer): Promise<Answer> {
+    const isPaid = await new Budget(this.env, Date.now).tryToPay(newcomer.caller.payer, RESERVATION_COST)
+    const id = newcomer.headers.get(PEERJS_ID_HEADER) ?? ''
+    const owner = newcomer.headers.get(PEERJS_OWNER_HEADER) ?? ''
+    if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
+    return this.sockets.accept(newcomer, (socket) => {
+      const previous = this.#socketOf.get(id)
+      if (previous !== undefined) this.sockets.close(previous, 'superseded')
+      this.#socketOf.set(id, socket)
+      this.sockets.saveValue(socket, { id, owner, isPaid })
+      if (isPaid && isRandomPeerjsId(id)) this.#reservations.reserve(id, owner)
+      this.sockets.send(socket, PEERJS_OPEN)
+      this.#takeWaiting((signal) => signal.dst === id && this.sockets.send(socket, signal.text))
+    })
+  }
+
+  override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
+    this.#expireOffers()
+    const fields = this.sockets.readJson(socket, data)
+    const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
+    return signal && this.#forward(signal)
+  }
+
+  /** Takes a signal for an id of this shard. */
+  deliver(signal: PeerjsSignal): Delivery {
+    const socket = this.#socketOf.get(signal.dst)
+    if (socket !== undefined && this.sockets.send(socket, signal.text)) return 'sent'
+    if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return 'dropped'
+    this.#takeWaiting(() => false)
+    if (this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX)
+      return 'dropped'
+    this.#waiting.set(signal, Date.now() + PEERJS_HELD_MS)
+    this.#waitingLength += signal.text.length
+    return 'waiting'
+  }
+
+  /** Forgets the waiting signals from one peer to another. Returns false if there were none, because the peer has come. */
+  withdraw(src: string, dst: string): boolean {
+    const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
+    const wasWaiting = [...this.#waiting.keys()].some(isOfPair)
+    this.#takeWaiting(isOfPair)
+    return wasWaiting
+  }
+
+  probe(): { readonly waiting: number } {
+    return { waiting: this.#waiting.size }
+  }
+
+  #ownerOf(id: string): string | undefined {
+    const socket = this.#socketOf.get(id)
+    if (socket !== undefined && this.sockets.isAlive(socket)) return this.sockets.savedOf(socket)?.owner
+    return this.#reservations.ownerOf(id)
+  }
+
+  /**
+   * A reloaded page has a new token. So an id that the application chose is free after a broken connection too.
+   * It is kept only if the edge closed the socket, which an attacker can provoke.
+   */
+  #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
+    this.#socketOf.delete(id)
+    if (refusal === 'superseded') return
+    const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
+    if (isPaid && (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id))))
+      this.#reservations.reserveBriefly(id, owner)
+    else this.#reservations.release(id)
+  }
+
+  /** Forgets the waiting signals that are too old, and the others for which `take` returns true. */
+  #takeWaiting(take: (signal: PeerjsSignal) => boolean): void {
+    const nowMs = Date.now()
+    for (const [signal, untilMs] of this.#waiting) {
+      if (nowMs < untilMs && !take(signal)) continue
+      this.#waiting.delete(signal)
+      this.#waitingLength -= signal.text.length
+    }
+  }
+
+  async #forward(signal: PeerjsSignal): Promise<void> {
+    const delivery = await this.#callShard(signal.dst, (shard) => shard.deliver(signal), 'dropped')
+    if (signal.type !== 'OFFER' || delivery === 'sent') return
+    const expiry = peerjsExpiryOf(signal)
+    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) return void this.deliver(expiry)
+    this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
+    this.#answerHeartbeats()
+  }
+
+  #expireOffers(): void {
+    for (const [expiry, dueAtMs] of this.#expiries) {
+      if (Date.now() < dueAtMs) return
+      this.#expiries.delete(expiry)
+      this.#answerHeartbeats()
+      const withdrawn = this.#callShard(expiry.src, (shard) => shard.withdraw(expiry.dst, expiry.src), true)
+      void withdrawn.then((wasWaiting) => wasWaiting && this.deliver(expiry))
+    }
+  }
+
+  /** The platform answers heartbeats without waking the object, unless an offer waits. The client ignores the answer. */
+  #answerHeartbeats(): void {
+    const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
+    this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)
+  }
+
+  /** Calls the shard of an id. If that fails, its peer counts as unavailable. */
+  async #callShard<Result>(
+    id: string,
+    call: (shard: Shard) => Promise<Result> | Result,
+    ifFailed: Result,
+  ): Promise<Result> {
+    try {
+      return await this.#shards.call(peerjsShardOf(id), call)
+    } catch {
+      return ifFailed
+    }
+  }
+}
+
+function idTaken(): Response {
+  const { 0: client, 1: socket } = new WebSocketPair()
+  socket.accept()
+  socket.send(PEERJS_ID_TAKEN)
+  socket.close(1000, 'the id is taken')
+  return new Response(null, { status: 101, webSocket: client })
+}

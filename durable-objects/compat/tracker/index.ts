@@ -1,3 +1,155 @@
-// The Durable Object class that serves WebTorrent tracker clients.
+// One object of a network's WebTorrent tracker. It holds some of the sockets, and the swarms of some info hashes.
+// It stores nothing: memberships are saved with their sockets, and after hibernation it collects its swarms from all objects.
 
-export { Tracker } from './tracker.ts'
+import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
+import {
+  type Membership,
+  type Memberships,
+  readTrackerRequest,
+  type SwarmRequest,
+} from '../../../protocol/compat/tracker/requests.ts'
+import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
+import { shardOf } from '../../../protocol/core/base/names.ts'
+import { CompatSockets } from '../../core/compat-sockets.ts'
+import { Shards } from '../../core/object-calls.ts'
+import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+
+/** An object that stays awake collects its swarms again after this time. That drops the members of silent sockets and crashed objects. */
+const TRACKER_REBUILD_MS = 60_000
+
+type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]
+
+interface Shard {
+  handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
+  counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]>
+  membersFor(shard: number): Promise<Members> | Members
+  deliver(to: SocketId, frame: string): Promise<void> | undefined
+}
+
+interface Bindings extends SocketSettings {
+  readonly TRACKERS: { getByName(name: string): Shard }
+  readonly TRACKER_SHARDS?: string | number
+}
+
+interface Saved {
+  /** The number of this object, a space, and a random part. */
+  readonly id: SocketId
+  readonly joined: Memberships
+}
+
+export class Tracker extends SocketObject<Bindings> {
+  protected readonly className = 'Tracker'
+  protected readonly sockets = new CompatSockets<Saved>(
+    this.ctx,
+    this.env,
+    TRACKER_LIMITS,
+    (_, { id, joined }) => {
+      this.#socketOf.delete(id)
+      for (const hash of joined.keys()) void this.#request(id, { kind: 'leave', hash })
+    },
+  )
+  readonly #socketOf = new Map<SocketId, WebSocket>()
+  readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
+  readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
+  readonly #send = (to: SocketId, frame: string) => {
+    if (this.#socketOf.has(to)) this.deliver(to, frame)
+    else this.#shards.call(Number.parseInt(to, 10), (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
+  }
+  #swarms = new Swarms(this.#send)
+  #rebuildAtMs = 0
+  /** Requests wait for this in the order of their arrival. */
+  #rebuilding: Promise<void> | undefined
+
+  constructor(ctx: DurableObjectState, env: Bindings) {
+    super(ctx, env)
+    for (const socket of this.sockets.all.keys())
+      this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+  }
+
+  protected accept(newcomer: Newcomer): Answer {
+    return this.sockets.accept(newcomer, (socket) => {
+      const id = `${this.#shards.index} ${crypto.randomUUID().slice(-12)}`
+      this.sockets.saveValue(socket, { id, joined: new Map() })
+      this.#socketOf.set(id, socket)
+    })
+  }
+
+  override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
+    const fields = this.sockets.readJson(socket, data)
+    const saved = this.sockets.savedOf(socket)
+    if (fields === undefined || saved === undefined) return undefined
+    const before = saved.joined.get(fields.info_hash as string)
+    const request = readTrackerRequest(fields, saved.joined, Date.now(), Math.random)
+    if (request === undefined) return undefined
+    if (request.kind === 'scrape') return this.#scrape(socket, request.hashes)
+    if (request.kind === 'failure') return void this.sockets.send(socket, request.reply)
+    if (saved.joined.get(request.hash) !== before) this.sockets.saveValue(socket, saved)
+    return this.#request(saved.id, request)
+  }
+
+  /** Takes a request for a swarm of this object. */
+  handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
+    const rebuilding = this.#rebuildIfDue()
+    if (rebuilding !== undefined) return rebuilding.then(() => this.#swarms.receive(from, request))
+    this.#swarms.receive(from, request)
+    return undefined
+  }
+
+  async counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]> {
+    await this.#rebuildIfDue()
+    return hashes.map((hash) => [hash, this.#swarms.counts(hash)])
+  }
+
+  /** Returns the sockets of this object that are in swarms of that object. */
+  membersFor(shard: number): Members {
+    return [...this.#socketOf].flatMap(([id, socket]) => {
+      const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
+      return [...(joined ?? [])]
+        .filter(([hash]) => shardOf(hash, this.#shardCount) === shard)
+        .map(([hash, membership]) => [hash, id, membership] as const)
+    })
+  }
+
+  deliver(to: SocketId, frame: string): undefined {
+    const socket = this.#socketOf.get(to)
+    if (socket !== undefined) this.sockets.send(socket, frame)
+  }
+
+  probe(): { readonly swarms: number } {
+    return { swarms: this.#swarms.size }
+  }
+
+  #request(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
+    const owner = this.#shardCount === 1 ? 0 : shardOf(request.hash, this.#shardCount)
+    return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(ignoreLoss)
+  }
+
+  async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
+    const groups = [...Map.groupBy(hashes, (hash) => shardOf(hash, this.#shardCount))]
+    const found = await Promise.all(
+      groups.map(([at, own]) => this.#shards.call(at, (shard) => shard.counts(own))),
+    )
+    const files = found.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
+    this.sockets.send(socket, JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }))
+  }
+
+  #rebuildIfDue(): Promise<void> | undefined {
+    if (Date.now() < this.#rebuildAtMs) return this.#rebuilding
+    this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
+    // The calls begin after this returns, because closing a silent socket makes a request.
+    const calls = Array.from({ length: this.#shardCount }, async (_, at) => {
+      await undefined
+      return this.#shards.call(at, (shard) => shard.membersFor(this.#shards.index))
+    })
+    this.#rebuilding = Promise.allSettled(calls).then((results) => {
+      this.#swarms = new Swarms(this.#send)
+      for (const result of results)
+        if (result.status === 'fulfilled') for (const member of result.value) this.#swarms.join(...member)
+      this.#rebuilding = undefined
+    })
+    return this.#rebuilding
+  }
+}
+
+/** A client announces again after its interval, which replaces a lost frame. */
+function ignoreLoss(): void {}

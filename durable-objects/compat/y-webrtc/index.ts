@@ -1,3 +1,85 @@
-// The Durable Object class that serves y-webrtc clients.
+// The y-webrtc topics of one network. Subscriptions are saved only with their sockets, so they
+// survive hibernation, and a crash leaves no stale subscriber.
 
-export { YWebrtcHub } from './y-webrtc-hub.ts'
+import {
+  areTopicsWithinLimits,
+  parseTopicFrame,
+  publishFrame,
+  Y_WEBRTC_LIMITS,
+  Y_WEBRTC_PING,
+  Y_WEBRTC_PONG,
+} from '../../../protocol/compat/y-webrtc/frames.ts'
+import { CompatSockets } from '../../core/compat-sockets.ts'
+import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+
+export class YWebrtcHub extends SocketObject<SocketSettings> {
+  protected readonly className = 'YWebrtcHub'
+  readonly #subscribers = new Map<string, Set<WebSocket>>()
+  protected readonly sockets = new CompatSockets<readonly string[]>(
+    this.ctx,
+    this.env,
+    Y_WEBRTC_LIMITS,
+    (socket, topics) => this.#unsubscribe(socket, topics),
+  )
+
+  constructor(ctx: DurableObjectState, env: SocketSettings) {
+    super(ctx, env)
+    ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
+    for (const socket of this.sockets.all.keys()) this.#index(socket, this.sockets.savedOf(socket) ?? [])
+  }
+
+  protected accept(newcomer: Newcomer): Answer {
+    return this.sockets.accept(newcomer)
+  }
+
+  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength)) return
+    const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
+    if (frame === undefined) this.sockets.close(socket, 'malformed')
+    else if (frame.type === 'ping') this.sockets.send(socket, Y_WEBRTC_PONG)
+    else if (frame.type === 'publish') this.#publish(socket, frame.topic, frame.dataJson)
+    else if (frame.type === 'subscribe') this.#subscribe(socket, frame.topics)
+    else this.#unsubscribe(socket, frame.topics)
+  }
+
+  probe(): { readonly topics: number } {
+    return { topics: this.#subscribers.size }
+  }
+
+  #publish(from: WebSocket, topic: string, dataJson: string): void {
+    const subscribers = this.#subscribers.get(topic)
+    if (
+      subscribers === undefined ||
+      !this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)
+    )
+      return
+    // The count must not include a client that has vanished.
+    const nowMs = Date.now()
+    for (const socket of subscribers) this.sockets.isAlive(socket, nowMs)
+    const frame = publishFrame(topic, dataJson, subscribers.size)
+    for (const socket of subscribers) this.sockets.send(socket, frame)
+  }
+
+  #subscribe(socket: WebSocket, topics: readonly string[]): void {
+    const all = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
+    if (areTopicsWithinLimits(all)) {
+      this.sockets.saveValue(socket, all)
+      this.#index(socket, all)
+    } else this.sockets.close(socket, 'too-large')
+  }
+
+  #unsubscribe(socket: WebSocket, topics: readonly string[]): void {
+    for (const topic of topics) {
+      const subscribers = this.#subscribers.get(topic)
+      subscribers?.delete(socket)
+      if (subscribers?.size === 0) this.#subscribers.delete(topic)
+    }
+    const left = this.sockets.savedOf(socket)?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
+    this.sockets.saveValue(socket, left ?? [])
+  }
+
+  #index(socket: WebSocket, topics: readonly string[]): void {
+    for (const topic of topics)
+      this.#subscribers.set(topic, (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket))
+  }
+}

@@ -1,3 +1,190 @@
-// The Durable Object class that serves y-websocket clients.
+// One document and its y-websocket clients. The platform holds back outgoing frames until earlier
+// writes are durable, so a crash loses no update that a client has received.
 
-export { YWebsocketRoom } from './y-websocket-room.ts'
+import { type AwarenessClock, AwarenessTable } from '../../../protocol/compat/y-websocket/awareness.ts'
+import {
+  AWARENESS_QUERY,
+  type AwarenessEntry,
+  awarenessFrame,
+  parseYjsFrame,
+  syncFrame,
+} from '../../../protocol/compat/y-websocket/frames.ts'
+import { Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
+import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
+import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
+import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
+import { CompatSockets } from '../../core/compat-sockets.ts'
+import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+import { deleteEverything } from '../../core/storage-events.ts'
+import { Expiry, type ExpirySettings } from './expiry.ts'
+import { StoredYDoc } from './stored-y-doc.ts'
+
+/** A room writes at most once in this time for each socket. An update after a pause is written at once, and later ones wait. */
+const WRITE_INTERVAL_MS = 200
+/** Waiting updates are written early above this size, to bound their memory. */
+const WAITING_BYTES_MAX = MIB
+/** The first write creates a table, an expiry with its alarm, and an entry in the list of backups. Expiry deletes them. */
+const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
+
+/** y-websocket does not reconnect after a code from 4400 to 4499. */
+const CLOSE_DOCUMENT_FULL = 4413
+const CLOSE_QUOTA = 4429
+
+/** The updates of one socket that wait for the next write. They are stored even if the socket closes meanwhile. */
+interface Waiting {
+  readonly payer: Payer
+  readonly expires: boolean
+  readonly updates: Uint8Array[]
+  /** A gap in a difference means that the client lacks those edits too, so only a live update makes the room ask for more. */
+  hasLiveUpdate: boolean
+}
+
+type Settings = SocketSettings & ExpirySettings & BookkeeperEnv
+
+export class YWebsocketRoom extends SocketObject<Settings> {
+  protected readonly className = 'YWebsocketRoom'
+  #document = new StoredYDoc(this.ctx.storage)
+  readonly #expiry = new Expiry(this.ctx.storage, this.env)
+  readonly #budget = new Budget(this.env, Date.now)
+  readonly #waiting = new Map<WebSocket, Waiting>()
+  #waitingBytes = 0
+  /** Runs for `WRITE_INTERVAL_MS` after each write. */
+  #pause: ReturnType<typeof setTimeout> | null = null
+  readonly #awareness = new AwarenessTable<WebSocket>()
+  protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
+    this.ctx,
+    this.env,
+    Y_WEBSOCKET_LIMITS,
+    (socket, clocks) => {
+      this.#awareness.restore(socket, clocks)
+      const removals = this.#awareness.leave(socket)
+      if (removals.length > 0) this.#broadcast(awarenessFrame(removals))
+    },
+  )
+
+  constructor(ctx: DurableObjectState, env: Settings) {
+    super(ctx, env)
+    for (const socket of this.sockets.all.keys())
+      this.#awareness.restore(socket, this.sockets.savedOf(socket) ?? [])
+  }
+
+  protected accept(newcomer: Newcomer): Answer {
+    return this.sockets.accept(newcomer, (socket) => {
+      // Only the sockets of a closed edge have an end. Opening an empty document must write nothing.
+      if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
+      else if (!this.#document.isEmpty) this.#expiry.start()
+      this.#requestDifference(socket)
+      this.#sendAwareness(socket)
+      for (const other of this.#awareness.socketsToQuery()) this.sockets.send(other, AWARENESS_QUERY)
+    })
+  }
+
+  override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+    const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
+    // A client would reconnect after the usual refusal, and send the same update again.
+    if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
+      return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
+    if (!this.sockets.charge(socket, bytes.length)) return
+    const frame = parseYjsFrame(bytes)
+    if (frame === undefined) this.sockets.close(socket, 'malformed')
+    else if (frame.kind === 'awareness') this.#receiveAwareness(socket, frame.entries)
+    else if (frame.kind === 'query') this.#sendAwareness(socket)
+    else if (frame.kind === 'state-vector') this.#sendDifference(socket, frame.bytes)
+    else if (frame.kind !== 'unknown') this.#receiveUpdate(socket, frame.bytes, frame.kind)
+  }
+
+  override async alarm(): Promise<void> {
+    if (!this.#expiry.hasExpired(this.sockets.all.size > 0)) return
+    this.#document = new StoredYDoc(this.ctx.storage)
+    await deleteEverything(this.ctx.storage)
+  }
+
+  probe(): { readonly sockets: number } {
+    return { sockets: this.sockets.all.size }
+  }
+
+  #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
+    const { payer, untilMs } = this.sockets.tagsOf(socket)
+    const waiting = this.#waiting.get(socket) ?? {
+      payer,
+      expires: untilMs === undefined,
+      updates: [],
+      hasLiveUpdate: false,
+    }
+    waiting.updates.push(update)
+    waiting.hasLiveUpdate ||= kind === 'update'
+    this.#waiting.set(socket, waiting)
+    this.#waitingBytes += update.length
+    if (this.#pause === null || this.#waitingBytes > WAITING_BYTES_MAX) this.#writeWaiting()
+  }
+
+  #writeWaiting(): void {
+    clearTimeout(this.#pause)
+    this.#pause = null
+    if (this.#waiting.size === 0) return
+    // While a payment is awaited, the document holds a change that is not stored, which no other event may see.
+    void this.ctx.blockConcurrencyWhile(async () => {
+      for (const [socket, waiting] of this.#waiting)
+        await this.#write(socket, waiting).catch((error) => {
+          const quota = quotaProblemOf(error)
+          if (quota === undefined) throw error
+          this.sockets.closed(socket, CLOSE_QUOTA, `quota ${quota}`)
+        })
+      this.#waiting.clear()
+      this.#waitingBytes = 0
+      this.#pause = setTimeout(() => this.#writeWaiting(), WRITE_INTERVAL_MS)
+    })
+  }
+
+  async #write(socket: WebSocket, { payer, expires, updates, hasLiveUpdate }: Waiting): Promise<void> {
+    const opening = this.#document.isEmpty ? NEW_DOCUMENT_COST : NOTHING
+    const keptDays = this.#expiry.keptDays(expires)
+    const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), keptDays })
+    const applied = await this.#document.apply(updates, pay)
+    if (applied === 'malformed') return this.sockets.close(socket, applied)
+    if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
+    if (applied.change !== undefined) {
+      if (expires && opening !== NOTHING) this.#expiry.start()
+      // The sender gets the change too, because Yjs may have removed redundant formatting.
+      this.#broadcast(syncFrame('update', applied.change))
+    }
+    if (applied.hasGap && hasLiveUpdate) this.#requestDifference(socket)
+  }
+
+  #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
+    const isFirst = this.sockets.savedOf(socket) === undefined
+    const changed = this.#awareness.receive(socket, entries, Date.now())
+    if (isFirst || changed.length > 0) this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
+    // The sender gets its own entries too, because it reconnects after 30 s without a frame.
+    if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
+    // A client reconnects with its old clock, which the others ignore. It raises the clock when it
+    // receives its own removal.
+    if (isFirst && changed.length === 1)
+      this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
+  }
+
+  #requestDifference(socket: WebSocket): void {
+    this.#answer(socket, syncFrame('state-vector', this.#document.stateVector()))
+  }
+
+  #sendDifference(socket: WebSocket, stateVector: Uint8Array): void {
+    const difference = this.#document.difference(stateVector)
+    if (difference === undefined) this.sockets.close(socket, 'malformed')
+    else this.#answer(socket, syncFrame('difference', difference))
+  }
+
+  #sendAwareness(socket: WebSocket): void {
+    this.#answer(socket, awarenessFrame(this.#awareness.current(Date.now())))
+  }
+
+  /** Answers count against the socket's rate, because four bytes can request the whole document. */
+  #answer(socket: WebSocket, frame: Uint8Array): void {
+    if (this.sockets.charge(socket, frame.length)) this.sockets.send(socket, frame)
+  }
+
+  #broadcast(frame: Uint8Array): void {
+    for (const socket of this.sockets.all.keys()) this.sockets.send(socket, frame)
+  }
+}

@@ -2,9 +2,9 @@
 
 import { and, desc, eq, gt, lt, max, sql } from 'drizzle-orm'
 import {
-  AUDIT_KEPT_MS,
   AUDIT_PAGE_MAX,
   AUDIT_READS_EVERY_MS,
+  AUDIT_RETENTION_MS,
   type AuditDetails,
   type AuditEntry,
   type AuditService,
@@ -40,7 +40,7 @@ export class AuditLog implements AuditService {
       .values({ ...entry, atMs })
       .run()
     db.delete(entries)
-      .where(lt(entries.atMs, nowMs - AUDIT_KEPT_MS))
+      .where(lt(entries.atMs, nowMs - AUDIT_RETENTION_MS))
       .run()
     return atMs
   }

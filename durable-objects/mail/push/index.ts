@@ -42,7 +42,7 @@ class Pusher implements ObjectPart {
   }
 
   /** Replaces the subscription, or deletes it. The Worker has checked the owner and the address. Neither ends the pause between pushes. */
-  ask(subscription: Subscription | null): void {
+  request(subscription: Subscription | null): void {
     const { kv } = this.#ctx.storage
     const quietUntilMs = kv.get<Stored>(KEY)?.quietUntilMs ?? 0
     if (subscription === null && quietUntilMs <= Date.now()) kv.delete(KEY)
@@ -55,7 +55,7 @@ class Pusher implements ObjectPart {
     return event === MAILBOX_EVENT.mailWaits && this.#stored !== undefined ? 3 : 0
   }
 
-  hear(event: string): void {
+  onEvent(event: string): void {
     const stored = this.#stored
     if (stored === undefined) return
     if (event === MAILBOX_EVENT.deviceReplaced) this.#ctx.storage.kv.delete(KEY)

@@ -3,8 +3,11 @@
 
 import { type BookkeeperEnv, bookkeeper } from '../../core/edge/bookkeeper.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { COPIES_MAX, FETCH_PAUSE_MS } from './limits.ts'
-import type { Ban, BlacklistService, ListedPeers } from './types.ts'
+import { FETCH_PAUSE_MS } from './limits.ts'
+import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
+
+/** Copies that an isolate keeps, each up to 4,096 × 80 bytes and mostly empty. Above it, the cache is cleared. */
+export const COPIES_MAX = 256
 
 export const blacklistClient = (env: BookkeeperEnv, network: string) =>
   bookkeeper<BlacklistService>(env, 'blacklist', `${network}/`)

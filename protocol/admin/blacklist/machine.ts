@@ -7,26 +7,107 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
+import { OFFENCE_LISTED_AT } from './limits.ts'
 import {
-  LISTING_FORGIVEN_MS,
-  LISTING_TERMS_MS,
-  OFFENCE_HALF_LIFE_MS,
-  OFFENCE_LISTED_AT,
-  OFFENDERS_KNOWN_MAX,
-} from './limits.ts'
-import { addOffenceCounts, gravest, type OffenceCounts, weightOf } from './offences.ts'
-import type { AdminTerms, BlacklistEffect, BlacklistInput, Listing, Offender } from './types.ts'
+  addOffenceCounts,
+  gravest,
+  type Offence,
+  type OffenceCounts,
+  type OffenceReport,
+  weightOf,
+} from './offences.ts'
+
+/** The weight of a peer halves in this time. So a bug that strikes now and then never adds up to a listing. */
+export const OFFENCE_HALF_LIFE_MS = 600_000
+/** How long the first listing of a peer lasts, the second, and so on. The last value is for all later ones. */
+export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
+/** Each period of this length without a new listing forgives one strike. The next listing is then a step shorter. */
+const LISTING_FORGIVEN_MS = 86_400_000
+/** Offenders that a network stores, listed or not: 4,096 × 200 bytes. Above it, peers without a listing are forgotten first. */
+const OFFENDERS_KNOWN_MAX = 4_096
+
+// Types of the blacklist: listings, the terms an administrator sets, and the service that stores them.
+
+/** An entry of the blacklist, as administrators see it. */
+export interface Listing {
+  readonly id: PeerId
+  readonly reason: Offence | 'admin'
+  readonly source: 'automatic' | 'admin'
+  readonly sinceMs: number
+  /** Null: until an administrator removes it. */
+  readonly untilMs: number | null
+  readonly offences: OffenceCounts
+  readonly note?: string
+}
+
+/** The record of one peer in a registry. It is on disk once the peer has been listed. */
+export interface Offender {
+  readonly id: PeerId
+  /** The latest listing. It may have ended. */
+  readonly listing: Listing | undefined
+  /** Automatic listings, without those that were forgiven. */
+  readonly strikes: number
+  readonly struckAtMs: number
+  readonly weight: number
+  readonly weighedAtMs: number
+  readonly offences: OffenceCounts
+}
+
+export interface AdminTerms {
+  readonly reason: Offence | 'admin'
+  readonly untilMs: number | null
+  readonly note?: string
+}
+
+export type BlacklistInput =
+  | { readonly kind: 'offended'; readonly id: PeerId; readonly counts: OffenceCounts }
+  | { readonly kind: 'list'; readonly id: PeerId; readonly terms: AdminTerms }
+  | { readonly kind: 'unlist'; readonly id: PeerId }
+
+export type BlacklistEffect =
+  /** The peer was listed, or its listing has changed. */
+  | { readonly kind: 'listed'; readonly listing: Listing }
+  | { readonly kind: 'unlisted'; readonly id: PeerId }
+  | { readonly kind: 'notListed'; readonly id: PeerId }
+  /** The listing is refused, because administrators have listed as many peers as the registry can store. */
+  | { readonly kind: 'full' }
+  /** Store this record on disk, in place of the old one. */
+  | { readonly kind: 'keep'; readonly offender: Offender }
+  | { readonly kind: 'forget'; readonly id: PeerId }
+
+export type Ban = Pick<Listing, 'id' | 'untilMs'>
+
+/** The list that Workers and objects copy. */
+export interface ListedPeers {
+  /** Changes with every change of the list. */
+  readonly version: string
+  readonly peers: readonly Ban[]
+}
+
+/** The Bookkeeper service that stores a network's blacklist. */
+export interface BlacklistService {
+  /** Returns undefined if nothing has changed since this version. */
+  listedSince(version: string | undefined): ListedPeers | undefined
+  /** Counts the offences, and then answers like `listedSince`. */
+  offended(report: OffenceReport, version?: string): ListedPeers | undefined
+  listing(peer: Uint8Array): Listing | undefined
+  listings(): readonly Listing[]
+  /** Returns undefined if the list is full. */
+  list(peer: Uint8Array, terms: AdminTerms): Listing | undefined
+  /** Returns false if the peer was not listed. */
+  unlist(peer: Uint8Array): boolean
+}
 
 export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect> {
   /** No timer is needed, because readers compare `untilMs` with the current time. */
   readonly wakeAtMs = undefined
   /** The least recently updated first. */
   readonly #known = new Map<PeerId, Offender>()
-  readonly #most: number
+  readonly #sizeMax: number
 
-  constructor(kept: Iterable<Offender> = [], most = OFFENDERS_KNOWN_MAX) {
-    this.#most = most
-    for (const offender of kept) this.#known.set(offender.id, offender)
+  constructor(stored: Iterable<Offender> = [], sizeMax = OFFENDERS_KNOWN_MAX) {
+    this.#sizeMax = sizeMax
+    for (const offender of stored) this.#known.set(offender.id, offender)
   }
 
   receive(input: BlacklistInput, nowMs: number): readonly BlacklistEffect[] {
@@ -52,7 +133,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   #offended(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
     const before = this.#known.get(id) ?? unknown(id, nowMs)
     const offences = addOffenceCounts(before.offences, counts)
-    const weight = forgiven(before, nowMs) + weightOf(counts)
+    const weight = decayedWeight(before, nowMs) + weightOf(counts)
     const noted = { ...before, offences, weight, weighedAtMs: nowMs }
     if (weight < OFFENCE_LISTED_AT || inForce(before, nowMs) !== undefined)
       return this.#set(noted, false, nowMs)
@@ -72,11 +153,11 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   #list(id: PeerId, { reason, untilMs, note }: AdminTerms, nowMs: number): readonly BlacklistEffect[] {
     const before = this.#known.get(id) ?? unknown(id, nowMs)
-    const isByHand = inForce(before, nowMs)?.source === 'admin'
-    if (!isByHand && this.#byHand(nowMs) >= this.#most) return [{ kind: 'full' }]
+    const isManual = inForce(before, nowMs)?.source === 'admin'
+    if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) return [{ kind: 'full' }]
     const { offences } = before
-    const told = note === undefined ? {} : { note }
-    const listing: Listing = { id, reason, source: 'admin', sinceMs: nowMs, untilMs, offences, ...told }
+    const withNote = note === undefined ? {} : { note }
+    const listing: Listing = { id, reason, source: 'admin', sinceMs: nowMs, untilMs, offences, ...withNote }
     return [{ kind: 'listed', listing }, ...this.#set({ ...before, listing }, true, nowMs)]
   }
 
@@ -93,28 +174,28 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   #set(offender: Offender, keep: boolean, nowMs: number): readonly BlacklistEffect[] {
     this.#known.delete(offender.id)
     this.#known.set(offender.id, offender)
-    const kept: readonly BlacklistEffect[] = keep ? [{ kind: 'keep', offender }] : []
-    return [...kept, ...this.#makeRoom(nowMs)]
+    const stored: readonly BlacklistEffect[] = keep ? [{ kind: 'keep', offender }] : []
+    return [...stored, ...this.#makeRoom(nowMs)]
   }
 
   /** Forgets one peer: one without strikes, else one without a listing, else one that is listed automatically. Of equals, the oldest. */
   #makeRoom(nowMs: number): readonly BlacklistEffect[] {
-    if (this.#known.size <= this.#most) return []
-    const guilt = (one: Offender) => {
+    if (this.#known.size <= this.#sizeMax) return []
+    const rank = (one: Offender) => {
       const listing = inForce(one, nowMs)
       return listing === undefined ? Number(one.strikes > 0) : listing.source === 'automatic' ? 2 : 3
     }
-    let least: Offender | undefined
+    let victim: Offender | undefined
     for (const one of this.#known.values()) {
-      if (least === undefined || guilt(one) < guilt(least)) least = one
-      if (guilt(least) === 0) break
+      if (victim === undefined || rank(one) < rank(victim)) victim = one
+      if (rank(victim) === 0) break
     }
-    if (least === undefined || guilt(least) === 3) return []
-    this.#known.delete(least.id)
-    return least.listing === undefined ? [] : [{ kind: 'forget', id: least.id }]
+    if (victim === undefined || rank(victim) === 3) return []
+    this.#known.delete(victim.id)
+    return victim.listing === undefined ? [] : [{ kind: 'forget', id: victim.id }]
   }
 
-  #byHand(nowMs: number): number {
+  #countManual(nowMs: number): number {
     return this.listings(nowMs).filter(({ source }) => source === 'admin').length
   }
 }
@@ -128,7 +209,7 @@ function inForce(offender: Offender | undefined, nowMs: number): Listing | undef
   return listing !== undefined && (listing.untilMs === null || nowMs < listing.untilMs) ? listing : undefined
 }
 
-function forgiven({ weight, weighedAtMs }: Offender, nowMs: number): number {
+function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number {
   return weight * 2 ** (-Math.max(0, nowMs - weighedAtMs) / OFFENCE_HALF_LIFE_MS)
 }
 

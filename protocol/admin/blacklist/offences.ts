@@ -2,7 +2,21 @@
 // own socket count. So no peer can be blamed for another.
 
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { OFFENCE_REPORTED_AT, OFFENCE_WEIGHTS, OFFENDERS_GATHERED_MAX } from './limits.ts'
+import { OFFENCE_LISTED_AT } from './limits.ts'
+
+export const OFFENCE_WEIGHTS = {
+  flooding: 10,
+  forged: 2,
+  malformed: 0.25,
+  unexpected: 0.25,
+  'too-large': 0.25,
+  // A thousand refused writes lead to a listing. An honest client stops when its quota is full.
+  'over-quota': 0.01,
+} as const
+/** An object reports a peer at this weight. A listing takes at most four reports, and a single malformed frame causes none. */
+export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
+/** Peers whose offences an object counts. Above it, the peer with the oldest last offence is forgotten. */
+export const OFFENDERS_COUNTED_MAX = 1_024
 
 export const OFFENCES = [
   'flooding', // kept sending after hundreds of refusals, over a socket or HTTP
@@ -55,7 +69,7 @@ export class OffenceCounter {
     if (weightOf(counts) >= OFFENCE_REPORTED_AT) return { peer, counts }
     this.#peers.set(id, counts)
     for (const first of this.#peers.keys())
-      if (this.#peers.size > OFFENDERS_GATHERED_MAX) this.#peers.delete(first)
+      if (this.#peers.size > OFFENDERS_COUNTED_MAX) this.#peers.delete(first)
     return undefined
   }
 }

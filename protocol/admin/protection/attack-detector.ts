@@ -1,16 +1,19 @@
 // Finds attacks among the requests of one isolate. An attack is a pattern with many requests, nearly all of them refused.
 // It must first solve the hardest proofs of work, and is then blocked.
 
-import {
-  ATTACK_BLOCK_MS,
-  ATTACK_PROOF_OF_WORK_MS,
-  ATTACK_QUIET_MS,
-  ATTACK_REFUSED_SHARE,
-  ATTACK_SOURCE_SHARE,
-  ATTACK_WINDOW_MS,
-  PATTERNS_MAX,
-  SOURCES_MAX,
-} from './limits.ts'
+import { ATTACK_BLOCK_MS, PATTERNS_MAX } from './limits.ts'
+
+const ATTACK_WINDOW_MS = 10_000
+/** The share of these requests that must have been refused. */
+const ATTACK_REFUSED_SHARE = 0.9
+/** One address counts for at most this share of those requests. So a few addresses cannot raise the price for others. */
+const ATTACK_SOURCE_SHARE = 0.05
+/** Addresses that are counted for each pattern. Further ones always count. */
+const SOURCES_MAX = 256
+/** An attack must solve the hardest proofs of work for this long. If it still goes on, it is blocked. */
+const ATTACK_WORK_PHASE_MS = 60_000
+/** An attack that is not blocked ends after this time without a full window. */
+const ATTACK_QUIET_MS = 30_000
 
 export interface Pattern {
   /** Country, provider, TLS cipher, HTTP version and `User-Agent`. */
@@ -39,10 +42,10 @@ interface Tally {
 const keyOf = ({ client, route }: Pattern) => `${route} ${client}`
 const weightOf = ({ requests, inherited }: Tally) => requests + inherited
 
-function countRefusal(tally: Tally, source: string, most: number): void {
+function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
   const before = tally.sources.get(source) ?? 0
   tally.refused++
-  if (before < most) tally.spread++
+  if (before < perSourceMax) tally.spread++
   if (before > 0 || tally.sources.size < SOURCES_MAX) tally.sources.set(source, before + 1)
 }
 
@@ -74,7 +77,7 @@ export class AttackDetector {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     const attack = this.#active(key, nowMs) ?? this.#begin(key, pattern, nowMs)
     if (attack?.isBlocked === false) {
-      attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_PROOF_OF_WORK_MS
+      attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
       attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
     }
     return attack

@@ -4,7 +4,12 @@
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
-import { TRACKER_OFFERS_MAX, TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from './limits.ts'
+import { TRACKER_WARM_UP } from './limits.ts'
+
+/** Swarms of one socket, which must fit into its attachment. Above: a failure. Also the swarms in one scrape. */
+export const TRACKER_SWARMS_MAX = 64
+/** Offers in one announce. Further offers are ignored. */
+const TRACKER_OFFERS_MAX = 10
 
 export interface Membership {
   readonly peerId: string

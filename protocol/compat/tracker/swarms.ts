@@ -1,8 +1,13 @@
 // The swarms that one tracker object holds. Counts their members, and chooses the receivers of offers and answers.
 // A member's socket may be in another object.
 
-import { TRACKER_INTERVAL_SECONDS, TRACKER_RECEIVERS_MAX, TRACKER_WARM_UP } from './limits.ts'
+import { TRACKER_WARM_UP } from './limits.ts'
 import type { Membership, SwarmRequest } from './requests.ts'
+
+/** Each announce wakes the object. */
+const TRACKER_INTERVAL_SECONDS = 30
+/** Sockets with the same peer id that get one answer. Further sockets get nothing. */
+export const TRACKER_RECEIVERS_MAX = 4
 
 /** Names a socket among all objects of a network. */
 export type SocketId = string

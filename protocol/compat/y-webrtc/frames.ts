@@ -1,7 +1,16 @@
 // The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
 
 import { jsonFields } from '../../core/edge/compat/json.ts'
-import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
+import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
+
+// The limits of y-webrtc signaling. A socket above one of them is closed.
+
+export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
+
+/** The topics of a socket must fit into its attachment. */
+export function areTopicsWithinLimits(topics: readonly string[]): boolean {
+  return topics.length <= 100 && topics.join('').length <= 4_000
+}
 
 export const Y_WEBRTC_PING = '{"type":"ping"}'
 export const Y_WEBRTC_PONG = '{"type":"pong"}'

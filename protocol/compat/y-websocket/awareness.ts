@@ -2,7 +2,10 @@
 // socket that sent its newest clock first. Clocks survive hibernation, and states do not.
 
 import type { AwarenessEntry } from './frames.ts'
-import { AWARENESS_SOCKET_CLIENTS_MAX, AWARENESS_TIMEOUT_MS } from './limits.ts'
+import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'
+
+/** As in y-protocols. Clients renew their state after half of this time. */
+const AWARENESS_TIMEOUT_MS = 30_000
 
 export interface AwarenessClock {
   readonly client: number
@@ -11,7 +14,7 @@ export interface AwarenessClock {
 
 interface Row<Socket> extends AwarenessClock {
   readonly socket: Socket
-  readonly heard?: { readonly state: string; readonly atMs: number }
+  readonly received?: { readonly state: string; readonly atMs: number }
 }
 
 export class AwarenessTable<Socket> {
@@ -35,9 +38,9 @@ export class AwarenessTable<Socket> {
       const isOwner = row?.socket === socket
       if (row !== undefined && clock < row.clock) return false
       if (state === null) return isOwner && this.#rows.delete(client)
-      if (clock === row?.clock && (!isOwner || row.heard !== undefined)) return false
+      if (clock === row?.clock && (!isOwner || row.received !== undefined)) return false
       if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) return false
-      this.#rows.set(client, { client, clock, socket, heard: { state, atMs: nowMs } })
+      this.#rows.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
       return true
     })
   }
@@ -50,15 +53,17 @@ export class AwarenessTable<Socket> {
   }
 
   current(nowMs: number): readonly AwarenessEntry[] {
-    return [...this.#rows.values()].flatMap(({ client, clock, heard }) =>
-      heard !== undefined && nowMs - heard.atMs < AWARENESS_TIMEOUT_MS
-        ? [{ client, clock, state: heard.state }]
+    return [...this.#rows.values()].flatMap(({ client, clock, received }) =>
+      received !== undefined && nowMs - received.atMs < AWARENESS_TIMEOUT_MS
+        ? [{ client, clock, state: received.state }]
         : [],
     )
   }
 
   /** Returns the sockets whose states were lost in hibernation. */
   socketsToQuery(): ReadonlySet<Socket> {
-    return new Set([...this.#rows.values()].filter((row) => row.heard === undefined).map((row) => row.socket))
+    return new Set(
+      [...this.#rows.values()].filter((row) => row.received === undefined).map((row) => row.socket),
+    )
   }
 }

@@ -1,12 +1,13 @@
 // The frames of y-websocket. Numbers are varints, and a length precedes each byte string.
 
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import {
-  AWARENESS_CLOCK_MAX,
-  AWARENESS_SOCKET_CLIENTS_MAX,
-  AWARENESS_STATE_BYTES_MAX,
-  Y_WEBSOCKET_LIMITS,
-} from './limits.ts'
+import { KIB } from '../../core/base/units.ts'
+import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
+
+/** States stay in memory. A larger one is ignored. */
+const AWARENESS_STATE_BYTES_MAX = 16 * KIB
+/** A client counts on from a forged clock, and its frames would be malformed at 2^53. A state with a larger clock is ignored. */
+const AWARENESS_CLOCK_MAX = 2 ** 32
 
 const TYPE = { sync: 0, awareness: 1, query: 3 } as const
 /** By their numbers. Yjs calls the first two "step 1" and "step 2". */

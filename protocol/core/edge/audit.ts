@@ -1,7 +1,7 @@
 // The audit log, which records each use of the admin token. workers/core/audit.ts writes it, and a Bookkeeper service stores it.
 
 /** Entries are deleted by age and never by count, so that a flood of requests cannot push one out. */
-export const AUDIT_KEPT_MS = 90 * 86_400_000
+export const AUDIT_RETENTION_MS = 90 * 86_400_000
 /** Monitors and backups read all the time. Reads of one route from one address are therefore recorded once in this period. */
 export const AUDIT_READS_EVERY_MS = 600_000
 export const AUDIT_PAGE_MAX = 500

@@ -1,8 +1,12 @@
 // The cached blacklist: how old it may be, when it is read again, and which verdict holds while it cannot be read.
 
 import { describe, expect, it } from 'vitest'
-import { BlacklistCache, retryAfterMsOf } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { COPIES_MAX, COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import {
+  BlacklistCache,
+  COPIES_MAX,
+  retryAfterMsOf,
+} from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import { COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 

@@ -1,9 +1,9 @@
 // A peer that ignores the rate limits of the Worker is put on the blacklist.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
-import { ask } from '../../core/gate-requests.edge.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { ask } from '../../core/admission/gate-requests.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { CLOSED } from '../../support/tokens.ts'
@@ -15,7 +15,7 @@ const limits = {
   RATE_ADDRESS_PER_SECOND: 0,
   RATE_NETWORK_PER_SECOND: 0,
   OVERLOAD_REQUESTS_PER_SECOND: 0,
-  RATE_LOCAL: 'on',
+  RATE_LIMIT_LOCAL: 'on',
   RATE_LIMITER: undefined,
 }
 

@@ -2,23 +2,24 @@
 // how many peers it stores.
 
 import { describe, expect, it } from 'vitest'
+import { OFFENCE_LISTED_AT } from '../../../protocol/admin/blacklist/limits.ts'
 import {
+  type BlacklistEffect,
+  BlacklistMachine,
   LISTING_TERMS_MS,
   OFFENCE_HALF_LIFE_MS,
-  OFFENCE_LISTED_AT,
-  OFFENCE_REPORTED_AT,
-  OFFENDERS_GATHERED_MAX,
-} from '../../../protocol/admin/blacklist/limits.ts'
-import { BlacklistMachine } from '../../../protocol/admin/blacklist/machine.ts'
+  type Offender,
+} from '../../../protocol/admin/blacklist/machine.ts'
 import {
   gravest,
+  OFFENCE_REPORTED_AT,
   OFFENCES,
+  OFFENDERS_COUNTED_MAX,
   OffenceCounter,
   type OffenceCounts,
   offenceOf,
   weightOf,
 } from '../../../protocol/admin/blacklist/offences.ts'
-import type { BlacklistEffect, Offender } from '../../../protocol/admin/blacklist/types.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
 const bytesOf = (n: number) => new Uint8Array(32).fill(n & 0xff).map((b, i) => (i === 0 ? n >> 8 : b))
@@ -210,7 +211,7 @@ describe('offences', () => {
   it('offence counter: forgets the oldest peer when it has too many', () => {
     const offences = new OffenceCounter()
     for (let n = 0; n < 9; n++) offences.count(bytesOf(0), 'malformed')
-    for (let n = 1; n <= OFFENDERS_GATHERED_MAX; n++) offences.count(bytesOf(n), 'malformed')
+    for (let n = 1; n <= OFFENDERS_COUNTED_MAX; n++) offences.count(bytesOf(n), 'malformed')
     expect(offences.count(bytesOf(0), 'malformed')).toBeUndefined()
   })
 })

@@ -9,7 +9,7 @@ import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/pro
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { administered } from '../../support/edge/admin.ts'
 import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { bidForPass } from '../../support/passes.ts'

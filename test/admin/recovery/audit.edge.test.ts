@@ -2,7 +2,11 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { AUDIT_KEPT_MS, AUDIT_READS_EVERY_MS, type AuditEntry } from '../../../protocol/core/edge/audit.ts'
+import {
+  AUDIT_READS_EVERY_MS,
+  AUDIT_RETENTION_MS,
+  type AuditEntry,
+} from '../../../protocol/core/edge/audit.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../../workers/core/index.ts'
@@ -93,6 +97,6 @@ it('audit log: records repeated reads once in ten minutes, and deletes entries a
     moveClock(AUDIT_READS_EVERY_MS + 1_000)
     await read()
     expect(await entriesOf('192.0.2.4')).toHaveLength(2)
-    moveClock(AUDIT_KEPT_MS + 1_000)
+    moveClock(AUDIT_RETENTION_MS + 1_000)
     expect(await entriesOf('192.0.2.4')).toEqual([])
   }))

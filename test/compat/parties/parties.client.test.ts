@@ -97,7 +97,7 @@ describe('on an open edge', () => {
 
 describe('with other settings', () => {
   it('parties: ORIGINS, the rate of an address and FEATURES refuse clients', async () => {
-    await restart({ ORIGINS: 'https://app.example', RATE_CONNECTIONS: 1 })
+    await restart({ ORIGINS: 'https://app.example', SOCKETS_PER_ADDRESS_MAX: 1 })
     const foreign = await fetch(`${edge.url}/parties/chat/a`, {
       headers: { Origin: 'https://other.example' },
     })

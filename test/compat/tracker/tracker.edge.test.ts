@@ -3,16 +3,13 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import {
-  TRACKER_LIMITS,
-  TRACKER_RECEIVERS_MAX,
-  TRACKER_SWARMS_MAX,
-  TRACKER_WARM_UP,
-} from '../../../protocol/compat/tracker/limits.ts'
+import { TRACKER_LIMITS, TRACKER_WARM_UP } from '../../../protocol/compat/tracker/limits.ts'
+import { TRACKER_SWARMS_MAX } from '../../../protocol/compat/tracker/requests.ts'
+import { TRACKER_RECEIVERS_MAX } from '../../../protocol/compat/tracker/swarms.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'
-import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/edge/rate-limit/gateway-limits.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { ADDRESS_CONNECTIONS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'
 

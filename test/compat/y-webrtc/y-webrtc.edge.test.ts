@@ -3,7 +3,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { Y_WEBRTC_LIMITS } from '../../../protocol/compat/y-webrtc/limits.ts'
+import { Y_WEBRTC_LIMITS } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { COPIES_RATE } from '../../../protocol/core/edge/compat/limits.ts'
 import { compatClient } from '../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'

@@ -11,7 +11,7 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../../protocol/compat/y-websocket/frames.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { compatClient } from '../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'

@@ -20,7 +20,7 @@ function scene(config: Partial<typeof BREAKER> = {}) {
     breaker,
     nowMs: START,
     begins(): BreakerCall {
-      const verdict = breaker.ask(scene.nowMs)
+      const verdict = breaker.tryCall(scene.nowMs)
       if (!verdict.pass) throw new Error('refused')
       return verdict.call
     },
@@ -28,13 +28,13 @@ function scene(config: Partial<typeof BREAKER> = {}) {
       for (let i = 0; i < times; i++) {
         const call = scene.begins()
         scene.nowMs += tookMs
-        breaker.ended(call, outcome, scene.nowMs)
+        breaker.record(call, outcome, scene.nowMs)
       }
     },
     refusal(): number | undefined {
-      const verdict: BreakerVerdict = breaker.ask(scene.nowMs)
+      const verdict: BreakerVerdict = breaker.tryCall(scene.nowMs)
       if (!verdict.pass) return verdict.retryAfterMs
-      breaker.ended(verdict.call, 'unheard', scene.nowMs)
+      breaker.record(verdict.call, 'inconclusive', scene.nowMs)
       return undefined
     },
     opens(): void {
@@ -112,7 +112,7 @@ describe('closed breaker', () => {
 
   it('closed breaker: ignores calls whose caller went away', () => {
     const one = scene()
-    one.calls('unheard', 100)
+    one.calls('inconclusive', 100)
     expect(one.breaker.counts(one.nowMs).calls).toBe(0)
   })
 })
@@ -127,7 +127,7 @@ describe('open breaker', () => {
     const probe = one.begins()
     expect(one.breaker.state).toBe('half-open')
     expect(one.refusal()).toBe(BREAKER.probeMs)
-    one.breaker.ended(probe, 'succeeded', one.nowMs)
+    one.breaker.record(probe, 'succeeded', one.nowMs)
     expect(one.breaker.state).toBe('half-open')
     one.calls('succeeded')
     expect(one.breaker.state).toBe('closed')
@@ -161,7 +161,7 @@ describe('open breaker', () => {
     const probe = lost.begins()
     lost.nowMs += BREAKER.probeMs
     expect([lost.refusal(), lost.refusal()]).toEqual([2_000, 2_000])
-    lost.breaker.ended(probe, 'succeeded', lost.nowMs)
+    lost.breaker.record(probe, 'succeeded', lost.nowMs)
     expect(lost.breaker.state).toBe('open')
   })
 
@@ -180,7 +180,7 @@ describe('open breaker', () => {
     const one = scene()
     one.opens()
     one.nowMs += 1_000
-    one.calls('unheard', 3)
+    one.calls('inconclusive', 3)
     one.calls('succeeded', 2)
     expect(one.breaker.state).toBe('closed')
   })
@@ -191,10 +191,10 @@ describe('open breaker', () => {
     one.opens()
     one.nowMs += 1_000
     const probe = one.begins()
-    for (const call of old) one.breaker.ended(call, 'succeeded', one.nowMs)
+    for (const call of old) one.breaker.record(call, 'succeeded', one.nowMs)
     expect(one.breaker.state).toBe('half-open')
-    one.breaker.ended(probe, 'failed', one.nowMs)
-    for (const call of old) one.breaker.ended(call, 'failed', one.nowMs)
+    one.breaker.record(probe, 'failed', one.nowMs)
+    for (const call of old) one.breaker.record(call, 'failed', one.nowMs)
     expect(one.refusal()).toBe(2_000)
   })
 
@@ -204,7 +204,7 @@ describe('open breaker', () => {
     one.opens()
     one.nowMs += 1_000
     one.calls('succeeded', 2)
-    for (const call of old) one.breaker.ended(call, 'failed', one.nowMs)
+    for (const call of old) one.breaker.record(call, 'failed', one.nowMs)
     expect(one.breaker.state).toBe('closed')
     expect(one.breaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
@@ -212,8 +212,8 @@ describe('open breaker', () => {
   it('open breaker: its time has jitter, so that clients probe at different times', () => {
     const openForMs = (random: number) => {
       const breaker = new CircuitBreaker(BREAKER, () => random)
-      for (let i = 0; i < 5; i++) breaker.noted(START, 'failed', START)
-      const verdict = breaker.ask(START)
+      for (let i = 0; i < 5; i++) breaker.recordUntracked(START, 'failed', START)
+      const verdict = breaker.tryCall(START)
       return verdict.pass ? 0 : verdict.retryAfterMs
     }
     expect([openForMs(0), openForMs(0.999)]).toEqual([750, 1_250])
@@ -254,34 +254,34 @@ describe('health', () => {
 it('circuit breaker: for random calls, allows one probe at a time, no call while open, and recovers', () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
-    outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'unheard'),
+    outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'inconclusive'),
     tookMs: fc.nat(12_000),
-    ask: fc.boolean(),
+    tryCall: fc.boolean(),
   })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const breaker = new CircuitBreaker()
       let nowMs = START
       const out: BreakerCall[] = []
-      for (const { afterMs, outcome, ask } of steps) {
+      for (const { afterMs, outcome, tryCall } of steps) {
         nowMs += afterMs
         const before = breaker.state
-        const verdict = ask ? breaker.ask(nowMs) : undefined
+        const verdict = tryCall ? breaker.tryCall(nowMs) : undefined
         if (verdict?.pass) {
           expect(breaker.state).toBe(before === 'closed' ? 'closed' : 'half-open')
-          const others = out.filter(({ era }) => era === verdict.call.era)
+          const others = out.filter(({ epoch }) => epoch === verdict.call.epoch)
           if (breaker.state === 'half-open') expect(others).toEqual([])
           out.push(verdict.call)
         } else if (verdict !== undefined) expect(verdict.retryAfterMs).toBeGreaterThan(0)
-        const [done] = ask ? [] : out.splice(0, 1)
-        if (done !== undefined) breaker.ended(done, outcome, nowMs)
+        const [done] = tryCall ? [] : out.splice(0, 1)
+        if (done !== undefined) breaker.record(done, outcome, nowMs)
         const { calls, failed, bad, late } = breaker.counts(nowMs)
         expect(0 <= failed && failed <= bad && bad <= late && late <= calls).toBe(true)
       }
       nowMs += 60_000
       for (let i = 0; i < 4; i++) {
-        const verdict = breaker.ask(nowMs)
-        if (verdict.pass) breaker.ended(verdict.call, 'succeeded', nowMs)
+        const verdict = breaker.tryCall(nowMs)
+        if (verdict.pass) breaker.record(verdict.call, 'succeeded', nowMs)
         nowMs += 60_000
       }
       expect(breaker.state).toBe('closed')

@@ -6,8 +6,8 @@ import { expect, it } from 'vitest'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import { rootOf } from '../../../protocol/dht/key-space.ts'
 import { SHARD_ANONYMOUS_SHARES } from '../../../protocol/dht/shard/quota.ts'
-import { ask, newAddress } from '../../core/gate-requests.edge.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 
 /** All these names belong to one shard. Returns a function that publishes the name. */

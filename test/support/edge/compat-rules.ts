@@ -3,7 +3,7 @@
 import { exports } from 'cloudflare:workers'
 import { expect, it, vi } from 'vitest'
 import { createToken } from '../../../client/token.ts'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { TOKEN_SECRET } from '../tokens.ts'
 import { administered, asAdmin } from './admin.ts'
 import { Figures } from './metrics.ts'
@@ -62,7 +62,7 @@ function testRefusals(route: CompatRoute): void {
     }))
 
   it(`${name}: limits the new sockets of an address, and /metrics counts them`, () =>
-    deployedWith({ RATE_CONNECTIONS: 1 }, async () => {
+    deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
       const labels = { route: route.pattern, outcome: 'accepted' }
       const accepted = async () => (await Figures.read()).value('waypost_upgrades_total', labels)
       const before = await accepted()

@@ -3,7 +3,7 @@
 import { exports } from 'cloudflare:workers'
 import parsePrometheus from 'parse-prometheus-text-format'
 import { expect, vi } from 'vitest'
-import { deployedWith } from '../../core/rooms.edge.ts'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 
 interface Sample {
   readonly value?: string

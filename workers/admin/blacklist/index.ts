@@ -1,12 +1,9 @@
 // The blacklist: peers that may not use the edge, listed automatically or by an administrator.
 
-import {
-  LISTING_BODY_BYTES_MAX,
-  LISTING_NOTE_LENGTH_MAX,
-  LISTING_UNTIL_MS_MAX,
-} from '../../../protocol/admin/blacklist/limits.ts'
+import { LISTING_UNTIL_MS_MAX } from '../../../protocol/admin/blacklist/limits.ts'
 import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import { parsePeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { compatUserPeer } from '../../core/access/compat-clients.ts'
 import { addAuditDetails } from '../../core/audit.ts'
@@ -29,6 +26,11 @@ import {
   text,
 } from '../../core/schema.ts'
 import { admit, blacklistOf, notifyRooms, offended, refreshList } from './admission.ts'
+
+/** The length of an administrator's note on a listing. */
+const LISTING_NOTE_LENGTH_MAX = 500
+/** The size of a request that lists a peer. A larger one is refused as `too-large`. */
+const LISTING_BODY_BYTES_MAX = 4 * KIB
 
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = oneOf(REASONS)

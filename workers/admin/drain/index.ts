@@ -25,21 +25,21 @@ export const drain: EdgeFeature = {
       access: 'public',
       priority: 'high',
       answers,
-      handler: (c) => (isCached() ? answer(c) : ask(c, 'leaveInMs')),
+      handler: (c) => (isCached() ? answer(c) : callSwitch(c, 'leaveInMs')),
     },
     'PUT /v1/drain': {
       summary: 'Send all clients to their next edge',
       access: 'admin',
       priority: 'critical',
       answers,
-      handler: (c) => ask(c, 'drain'),
+      handler: (c) => callSwitch(c, 'drain'),
     },
     'DELETE /v1/drain': {
       summary: 'Let the clients return',
       access: 'admin',
       priority: 'critical',
       answers,
-      handler: (c) => ask(c, 'undo'),
+      handler: (c) => callSwitch(c, 'undo'),
     },
   },
 }
@@ -49,7 +49,7 @@ let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | u
 
 const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS
 
-async function ask(c: EdgeContext, call: Call): Promise<Response> {
+async function callSwitch(c: EdgeContext, call: Call): Promise<Response> {
   const leaveInMs = await bookkeeper<DrainSwitch>(c.env, 'drain')[call]()
   known = { atMs: Date.now(), leaveInMs }
   return answer(c)

@@ -5,18 +5,10 @@ import {
   AttackDetector,
   type Pattern,
 } from '../../../protocol/admin/protection/attack-detector.ts'
-import {
-  ATTACK_ALERT_EVERY_MS,
-  ATTACK_ALERT_MS,
-  ATTACK_REQUESTS,
-  BLOCKED_ADDRESS_RATE,
-  BLOCKED_RETRY_MS,
-  FLOOD_FACTOR,
-  PATTERNS_MAX,
-} from '../../../protocol/admin/protection/limits.ts'
+import { ATTACK_BLOCK_MS, PATTERNS_MAX } from '../../../protocol/admin/protection/limits.ts'
 import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
+import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
 import { limitedAddress } from '../../core/middleware/client-address.ts'
@@ -25,6 +17,18 @@ import { refuse, socketRefusalOf } from '../../core/refusal.ts'
 import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
+
+/** Requests of one pattern in a window that can be an attack. */
+const ATTACK_REQUESTS = { high: 100, medium: 500, low: 2_000, off: Number.POSITIVE_INFINITY } as const
+/** This many times as many requests raise the alert also if they have no common pattern. */
+const FLOOD_FACTOR = 4
+/** An isolate raises the alert about an attack this often, and each time for this long. */
+const ATTACK_ALERT_EVERY_MS = 30_000
+const ATTACK_ALERT_MS = 120_000
+/** Honest users may share the pattern of an attack. So each address can still make the requests of two page loads in a block. */
+const BLOCKED_ADDRESS_RATE = { perSecond: 8_000 / ATTACK_BLOCK_MS, burst: 8 }
+/** A blocked caller is asked to wait this long at most. */
+const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
 /** The fixed beginning of a path, without names and ids. */

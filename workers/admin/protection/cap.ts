@@ -1,13 +1,6 @@
 // The cap on a network's connections. A full network gives no new passes, and peers that have one still get in.
 
-import {
-  CAP_ALERT_MS,
-  CAP_ALERT_SHARE,
-  SUM_ANSWER_MS,
-  SUM_EVERY_MS,
-  SUM_KEPT_MS,
-  SUMS_MAX,
-} from '../../../protocol/admin/protection/limits.ts'
+import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
@@ -15,6 +8,16 @@ import { type HttpRefusal, Misconfigured } from '../../core/refusal.ts'
 import { within } from '../../core/time-limit.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
 import { protectionSettings } from './settings.ts'
+
+/** The share of the cap that raises an alert. */
+const CAP_ALERT_SHARE = 0.8
+/** The alert ends this long after the connections were last above that share. */
+const CAP_ALERT_MS = 900_000
+/** While the metrics service does not answer, an isolate uses a sum of up to this age. Then it gives no new passes. */
+const SUM_MAX_AGE_MS = 60_000
+const SUM_TIMEOUT_MS = 2_000
+/** Networks whose sums an isolate keeps. Above: the oldest sum is deleted. */
+const SUMS_MAX = 1_024
 
 interface Sum {
   readonly connections: number
@@ -44,11 +47,11 @@ export async function admitNewcomer(c: EdgeContext): Promise<HttpRefusal | undef
 async function connectionsOf(c: EdgeContext, cap: number): Promise<number | undefined> {
   const network = c.get('network')
   const known = sums.get(network)
-  const usable = known !== undefined && Date.now() - known.atMs < SUM_KEPT_MS ? known : undefined
+  const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
   if (usable !== undefined && Date.now() - usable.askedAtMs < SUM_EVERY_MS) return usable.connections
   if (usable !== undefined) usable.askedAtMs = Date.now()
   const count = () => metricsService(c.env).connections(network)
-  const connections = (await within(SUM_ANSWER_MS, count).catch(logFailure('counting connections')))?.value
+  const connections = (await within(SUM_TIMEOUT_MS, count).catch(logFailure('counting connections')))?.value
   if (connections === undefined) return usable?.connections
   sums.delete(network)
   sums.set(network, { connections, atMs: Date.now(), askedAtMs: Date.now() })

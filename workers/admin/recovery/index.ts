@@ -2,17 +2,15 @@
 
 import {
   BACKED_UP,
+  type CatalogService,
   DRILL_NETWORK,
   OBJECT_NAME_LENGTH_MAX,
-  PAGE_BYTES_MAX,
-  TIME_TRAVEL_MS,
-} from '../../../protocol/admin/recovery/limits.ts'
-import {
-  type CatalogService,
   OUTCOMES,
-  type RecoveryQuestion,
+  PAGE_BYTES_MAX,
+  type RecoveryRequest,
   type StoredObject,
   storeOf,
+  TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
@@ -32,8 +30,8 @@ import {
   text,
 } from '../../core/schema.ts'
 
-type Ask = (question: RecoveryQuestion) => Promise<string | undefined>
-type Objects = Namespace<{ askFeature(feature: 'recovery', question: RecoveryQuestion): ReturnType<Ask> }>
+type Send = (query: RecoveryRequest) => Promise<string | undefined>
+type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
 const ofObject = { binding: described('Of its class, in wrangler.toml', text()), name: text() }
@@ -88,7 +86,7 @@ export const recovery: EdgeFeature = {
 
 /** The calls pass no circuit breaker, because a restart fails them on purpose. Each takes a new stub, because a restart breaks the old one. */
 function objectRoute(
-  handle: (c: EdgeContext, ask: Ask) => Promise<Response>,
+  handle: (c: EdgeContext, send: Send) => Promise<Response>,
   route: Omit<Route, 'handler' | 'access'>,
 ): Route {
   const handler = async (c: EdgeContext) => {
@@ -102,7 +100,7 @@ function objectRoute(
       )
     const objects = Reflect.get(c.get('bareEnv'), binding) as Objects
     try {
-      return await handle(c, (question) => objects.getByName(name).askFeature('recovery', question))
+      return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
     } catch (error) {
       if (!isInvalid(error)) throw error
       return refuse(c, 400, 'malformed', `the object refused: ${error.message}`)
@@ -130,27 +128,27 @@ async function listObjects(c: EdgeContext): Promise<Response> {
   }
 }
 
-async function readPage(c: EdgeContext, ask: Ask): Promise<Response> {
-  const page = await ask({ kind: 'read', cursor: c.req.query('cursor') })
+async function readPage(c: EdgeContext, send: Send): Promise<Response> {
+  const page = await send({ kind: 'read', cursor: c.req.query('cursor') })
   return c.body(page ?? '', 200, { ...NO_STORE, 'Content-Type': 'application/json' })
 }
 
-async function writePage(c: EdgeContext, ask: Ask): Promise<Response> {
+async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
   const content = await readAtMost(c.req.raw, PAGE_BYTES_MAX)
   if (content === undefined)
     return refuse(c, 413, 'too-large', `the body must have at most ${PAGE_BYTES_MAX} bytes`)
   const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
-  return change(c, ask, { kind: 'write', ...write }, (state) => state === restore)
+  return change(c, send, { kind: 'write', ...write }, (state) => state === restore)
 }
 
-async function rewind(c: EdgeContext, ask: Ask): Promise<Response> {
+async function rewind(c: EdgeContext, send: Send): Promise<Response> {
   const toMs = Number(c.req.query('at'))
   if (!(toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS))
     return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
   const restore = crypto.randomUUID()
-  await ask({ kind: 'mark', restore })
-  return change(c, ask, { kind: 'rewind', toMs }, (state) => state !== restore).catch((error) => {
+  await send({ kind: 'mark', restore })
+  return change(c, send, { kind: 'rewind', toMs }, (state) => state !== restore).catch((error) => {
     if (!/does not implement point-in-time/i.test(String(error))) throw error
     return refuse(
       c,
@@ -161,21 +159,21 @@ async function rewind(c: EdgeContext, ask: Ask): Promise<Response> {
   })
 }
 
-async function erase(c: EdgeContext, ask: Ask): Promise<Response> {
+async function erase(c: EdgeContext, send: Send): Promise<Response> {
   if (!DRILL_NETWORK.test(c.req.query('name') ?? ''))
     return refuse(c, 400, 'malformed', 'only objects of a drill can be erased')
-  return change(c, ask, { kind: 'erase' }, (state) => state === 'empty')
+  return change(c, send, { kind: 'erase' }, (state) => state === 'empty')
 }
 
 /** An object that restarts cannot answer. So the next instance is asked whether the change was made. */
 async function change(
   c: EdgeContext,
-  ask: Ask,
-  question: RecoveryQuestion,
+  send: Send,
+  query: RecoveryRequest,
   isMade: (state: string | undefined) => boolean,
 ): Promise<Response> {
-  const outcome = await ask(question).catch(async (error) => {
-    if (isInvalid(error) || !isMade(await ask({ kind: 'confirm' }))) throw error
+  const outcome = await send(query).catch(async (error) => {
+    if (isInvalid(error) || !isMade(await send({ kind: 'confirm' }))) throw error
     return 'restored'
   })
   return c.json({ outcome }, 200, NO_STORE)

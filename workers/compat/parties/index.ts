@@ -6,8 +6,7 @@ import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
-import { type CompatObjects, refuseIfFull } from '../../core/routes/compat-socket.ts'
-import { SOCKET } from '../../core/routes/socket.ts'
+import { type CompatObjects, refuseIfFull, SOCKET } from '../../core/routes/socket.ts'
 import { described, roomName, text } from '../../core/schema.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */

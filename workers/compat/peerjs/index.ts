@@ -1,10 +1,10 @@
 // The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md shows their use.
 
-import { PEERJS_ID_LENGTH_MAX } from '../../../protocol/compat/peerjs/limits.ts'
 import {
   isPeerjsId,
   PEERJS_DEFAULT_KEY,
   PEERJS_ID_HEADER,
+  PEERJS_ID_LENGTH_MAX,
   PEERJS_OWNER_HEADER,
   peerjsError,
   peerjsShardOf,
@@ -14,8 +14,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
-import { SOCKET } from '../../core/routes/socket.ts'
+import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
 import { described, json, networkName, object, text } from '../../core/schema.ts'
 
 interface Bindings extends Env {

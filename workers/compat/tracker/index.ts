@@ -3,8 +3,7 @@
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
-import { SOCKET } from '../../core/routes/socket.ts'
+import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
 import { described, networkName, text } from '../../core/schema.ts'
 
 interface Bindings extends Env {

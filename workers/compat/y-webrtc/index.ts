@@ -1,7 +1,7 @@
 // The signaling server for unmodified y-webrtc clients: docs/compat/y-webrtc.md.
 
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
+import { type CompatObjects, passSocket } from '../../core/routes/socket.ts'
 import { networkName, text } from '../../core/schema.ts'
 
 interface Bindings extends Env {

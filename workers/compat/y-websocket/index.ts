@@ -2,8 +2,7 @@
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket } from '../../core/routes/compat-socket.ts'
-import { SOCKET } from '../../core/routes/socket.ts'
+import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
 import { networkName, roomName, text } from '../../core/schema.ts'
 
 interface Bindings extends Env {

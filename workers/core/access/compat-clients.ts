@@ -8,7 +8,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { payerOf } from '../budget.ts'
 import { admitPeer, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
-import { peerWaitMs } from '../middleware/rate-buckets.ts'
+import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, allowedAccess } from './authorization.ts'
 

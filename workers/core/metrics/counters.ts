@@ -2,8 +2,7 @@
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import { CLASS_CALLS_MIN, OVERLOADED_LATE_SHARE } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
-import { LoadShedder } from '../../../protocol/core/edge/circuit-breaker/load-shedding.ts'
+import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
@@ -59,7 +58,8 @@ export function breakersOf(objectClass: string): BreakerTable {
 
 export const objectClasses = () => [...breakers.keys()]
 
-export const shedding = new LoadShedder()
+/** Durable Objects count as slow when at least this share of recent calls was late. */
+const SLOW_SHARE = 0.5
 
 /** Returns true if Durable Objects answer most calls late. */
 export function isSlow(nowMs: number): boolean {
@@ -69,7 +69,7 @@ export function isSlow(nowMs: number): boolean {
     calls += counts.calls
     late += counts.late
   }
-  return calls >= CLASS_CALLS_MIN && late >= calls * OVERLOADED_LATE_SHARE
+  return calls >= CLASS_CALLS_MIN && late >= calls * SLOW_SHARE
 }
 
 let name: string | undefined

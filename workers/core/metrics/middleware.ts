@@ -2,12 +2,11 @@
 
 import type { Next } from 'hono'
 import type { EdgeContext } from '../feature.ts'
-import { isUpgrade, refuse, wasRefused } from '../refusal.ts'
+import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
-import { counters, isSlow, shedding } from './counters.ts'
+import { counters } from './counters.ts'
 import { log } from './log.ts'
-import type { RequestMeter } from './request-meter.ts'
-import { exportSpans, meterFor, type TraceSettings } from './trace-export.ts'
+import { exportSpans, meterFor, type RequestMeter, type TraceSettings } from './request-meter.ts'
 
 const METHODS: readonly string[] = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 /** The pattern of requests that no route serves. */
@@ -33,24 +32,6 @@ export async function measure(
   const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
   c.executionCtx.waitUntil(done)
   await done
-}
-
-export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
-  const priority = c.get('priority')
-  const nowMs = Date.now()
-  const admitted = shedding.enter(priority, isSlow(nowMs), nowMs, c.get('settings').IN_FLIGHT_MAX)
-  if (!admitted.pass) {
-    counters.shed.add(`priority="${priority}"`)
-    c.get('meter').wasShed = true
-    const { retryAfterMs } = admitted
-    return refuse(c, 503, 'overloaded', 'the edge has too much to do; try again later', { retryAfterMs })
-  }
-  try {
-    await next()
-  } finally {
-    shedding.leave(priority)
-  }
-  return undefined
 }
 
 function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings: TraceSettings): void {

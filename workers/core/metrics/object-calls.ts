@@ -3,8 +3,11 @@
 
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import type { CallOutcome } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
-import { BREAKER_OPEN_MS, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
+import {
+  BREAKER_OPEN_MS,
+  CALL_TIMEOUT_MS,
+  type CallOutcome,
+} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
@@ -63,7 +66,7 @@ function metered(namespace: Namespace<object>, objectClass: string, meter: Reque
   }
 }
 
-interface CallMade {
+interface CallTarget {
   readonly objectClass: string
   readonly name: string
   readonly method: string
@@ -82,11 +85,11 @@ interface Timed extends ObjectTiming {
 
 type Callable = Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>
 
-async function call(made: CallMade, stub: object, args: readonly unknown[]): Promise<unknown> {
-  const { objectClass, name, method, meter } = made
+async function call(target: CallTarget, stub: object, args: readonly unknown[]): Promise<unknown> {
+  const { objectClass, name, method, meter } = target
   const beganAtMs = Date.now()
   // The health route must reach objects that fail, above all.
-  const verdict = method === 'probe' ? undefined : breakersOf(objectClass).ask(name, beganAtMs)
+  const verdict = method === 'probe' ? undefined : breakersOf(objectClass).tryCall(name, beganAtMs)
   if (verdict?.pass === false) {
     countCall(objectClass, `open-${verdict.by}`)
     throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
@@ -97,18 +100,20 @@ async function call(made: CallMade, stub: object, args: readonly unknown[]): Pro
     args[0].headers.set(TRACE_HEADER, tracing.traceparent)
   try {
     if (tracing === undefined || isFetch) {
-      const ask = () => (stub as Callable)[method]?.(...args)
+      const invoke = () => (stub as Callable)[method]?.(...args)
       // Only sockets are fetched. Their clients give up after ten seconds themselves, and a timer would cost a tenth of a join.
-      const answer = isFetch ? await ask() : await inTime(ask)
-      ended(made, verdict, tracing, beganAtMs, 'succeeded')
+      const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
+      recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer
     }
     // RPC carries no headers. The object answers with the time it worked, and the Worker makes its span.
-    const { answer, ...worked } = (await inTime(() => (stub as Callable).timed?.(method, args))) as Timed
-    ended(made, verdict, tracing, beganAtMs, 'succeeded', worked)
+    const { answer, ...timing } = (await withCallTimeout(() =>
+      (stub as Callable).timed?.(method, args),
+    )) as Timed
+    recordCall(target, verdict, tracing, beganAtMs, 'succeeded', timing)
     return answer
   } catch (error) {
-    ended(made, verdict, tracing, beganAtMs, endOf(error))
+    recordCall(target, verdict, tracing, beganAtMs, endOf(error))
     meter.failure ??= { of: `${objectClass}.${method}`, error }
     throw error
   }
@@ -127,33 +132,33 @@ const OUTCOME: Readonly<Record<CallEnd, CallOutcome>> = {
   refused: 'succeeded',
   failed: 'failed',
   timeout: 'failed',
-  'open-object': 'unheard',
-  'open-class': 'unheard',
+  'open-object': 'inconclusive',
+  'open-class': 'inconclusive',
 }
 
-function ended(
-  { objectClass, method, meter }: CallMade,
+function recordCall(
+  { objectClass, method, meter }: CallTarget,
   verdict: (ObjectVerdict & { readonly pass: true }) | undefined,
   tracing: Tracing | undefined,
   beganAtMs: number,
   end: CallEnd,
-  worked?: ObjectTiming,
+  timing?: ObjectTiming,
 ): void {
   const endedAtMs = Date.now()
-  if (verdict !== undefined) breakersOf(objectClass).ended(verdict.call, OUTCOME[end], endedAtMs)
+  if (verdict !== undefined) breakersOf(objectClass).record(verdict.call, OUTCOME[end], endedAtMs)
   countCall(objectClass, end)
   counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
   if (tracing === undefined) return
   const failed = OUTCOME[end] === 'failed'
   const attributes = { 'rpc.service': objectClass, 'rpc.method': method, 'waypost.outcome': end }
   meter.end(tracing, { name: `${objectClass}.${method}`, beganAtMs, endedAtMs, failed, attributes })
-  if (worked !== undefined)
-    meter.within(tracing, { name: `${objectClass} answers ${method}`, ...worked, failed, attributes })
+  if (timing !== undefined)
+    meter.within(tracing, { name: `${objectClass} answers ${method}`, ...timing, failed, attributes })
 }
 
 /** Rejects after `CALL_TIMEOUT_MS`. The object may still do what it was asked. */
-async function inTime(ask: () => Promise<unknown> | undefined): Promise<unknown> {
-  const answer = await within(CALL_TIMEOUT_MS, async () => ask())
+async function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
+  const answer = await within(CALL_TIMEOUT_MS, async () => invoke())
   if (answer === undefined) throw new Unavailable('an object did not answer in time', BREAKER_OPEN_MS)
   return answer.value
 }

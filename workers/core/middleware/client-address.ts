@@ -15,7 +15,7 @@ const hash = nativeHash(subtle, keptHmacKeys(subtle, 1))
 
 /** Returns undefined if addresses are not limited: on a developer's machine, and in tests. */
 export function limitedAddress(request: Request, env: Env): string | undefined {
-  return addressOf(request) ?? (settings(env).RATE_LOCAL === 'on' ? 'local' : undefined)
+  return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
 
 /** Returns the name under which objects count an address, or undefined if addresses are not limited. */

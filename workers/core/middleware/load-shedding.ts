@@ -1,35 +1,37 @@
 // Refuses requests before any other work while the isolate is overloaded. Each address may still make the requests
 // that a page needs to load. A refusal here costs two thirds of the cheapest later one.
 
+import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { OverloadLimit } from '../../../protocol/core/edge/rate-limit/overload.ts'
+import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { passCheck } from '../admission-context.ts'
-import type { Env } from '../feature.ts'
-import { counters } from '../metrics/counters.ts'
+import type { EdgeContext, Env } from '../feature.ts'
+import { counters, isSlow } from '../metrics/counters.ts'
+import { refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 import { allowedOrigin } from './request-filter.ts'
 import { COMMON_HEADERS, PREFLIGHT_HEADERS } from './response-headers.ts'
 
 /** Shared by all requests of this isolate. */
-const pressed = new OverloadLimit()
+export const shedder = new LoadShedder()
 
 /** Returns undefined for most requests, without waiting. */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  if (!pressed.ask(pressedFrom(env), nowMs)) return undefined
+  if (!shedder.countArrival(arrivalsMax(env), nowMs)) return undefined
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
-  const waitMs = pressed.addressWaitMs(address, nowMs)
+  const waitMs = shedder.addressWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
 /** Invalid settings are reported by the app. */
-function pressedFrom(env: Env): number {
+function arrivalsMax(env: Env): number {
   try {
     return settings(env).OVERLOAD_REQUESTS_PER_SECOND
   } catch (error) {
@@ -42,7 +44,7 @@ async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<
   if (isPreflight(request))
     return new Response(null, { status: 204, headers: headersFor(request, env, PREFLIGHT_HEADERS) })
   if (await hasPass(request, env)) return undefined
-  counters.refusals.add('code="rate-limited",over="door"')
+  counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
   // Upgrades get the same answer. Opening a socket to send the reason would cost too much.
   return new Response(JSON.stringify({ error: { code: 'rate-limited', message, retryAfterMs: waitMs } }), {
@@ -77,7 +79,7 @@ function headersFor(
 /** Returns true for a peer with a valid pass that is within its own small limit. */
 async function hasPass(request: Request, env: Env): Promise<boolean> {
   const peer = await passHolderOf(request, env)
-  return peer !== undefined && pressed.peerWaitMs(peer, Date.now()) === 0
+  return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }
 
 /** Returns the network and id of the peer whose valid pass the request shows. */
@@ -90,4 +92,22 @@ export async function passHolderOf(request: Request, env: Env): Promise<string |
   const { hash, ring } = await passCheck(env)
   const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
   return typeof pass === 'string' ? undefined : `${network}/${peerIdText(pass.subject)}`
+}
+
+/** Runs the rest of the request, unless too many requests of its priority are already in flight. */
+export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
+  const priority = c.get('priority')
+  const nowMs = Date.now()
+  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, c.get('settings').IN_FLIGHT_MAX)
+  if (retryAfterMs > 0) {
+    counters.shed.add(`priority="${priority}"`)
+    c.get('meter').wasShed = true
+    return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
+  }
+  try {
+    await next()
+  } finally {
+    shedder.leave(priority)
+  }
+  return undefined
 }

@@ -1,7 +1,7 @@
 // Refuses requests before their bodies are read: by method, declared length, host, origin, country or autonomous system. An
 // unknown country or system fails an allow-list.
 
-import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/request-limits.ts'
+import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'

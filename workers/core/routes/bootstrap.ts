@@ -31,7 +31,7 @@ import {
   optional,
   text,
 } from '../schema.ts'
-import { hasTurn, stunOnly } from '../turn/public-servers.ts'
+import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const region = oneOf(REGIONS)
 /** Peers see the site. It is too short to identify an address, and a collision costs only an attempt. */

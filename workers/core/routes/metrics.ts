@@ -7,8 +7,9 @@ import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.t
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { breakersOf, counters, isolate, objectClasses, shedding } from '../metrics/counters.ts'
+import { breakersOf, counters, isolate, objectClasses } from '../metrics/counters.ts'
 import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
+import { shedder } from '../middleware/load-shedding.ts'
 import { described, list, networkName, text } from '../schema.ts'
 
 const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -55,7 +56,7 @@ function writeRequests(page: MetricsPage): void {
   page.gauge(
     'waypost_http_requests_in_flight',
     'Requests in progress, by priority.',
-    PRIORITIES.map((priority) => [labels({ priority }), shedding.inFlight[priority]]),
+    PRIORITIES.map((priority) => [labels({ priority }), shedder.inFlight(priority)]),
   )
   page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)
   page.counter('waypost_refusals_total', 'What was refused, by code, over HTTP or a socket.', refusals)
@@ -83,7 +84,7 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
     perClass((of) => oneOf(BREAKER_STATES, breakersOf(of).state), 'state'),
   )
   page.gauge(
-    'waypost_doubtful_objects',
+    'waypost_failing_objects',
     'Objects that failed lately, by the state of their breakers.',
     perClass((of) => breakersOf(of).objects(), 'state'),
   )

@@ -2,7 +2,8 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
+import { concat } from '../../../protocol/core/crypto/suite.ts'
+import { encodeOrigin, GROUP_PREFIX, placeOf } from '../../../protocol/core/room/origin.ts'
 import {
   GRANT_HEADER,
   JOIN_HEADER,
@@ -10,11 +11,31 @@ import {
   REGION_HEADER,
 } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
+import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
-import { withOrigin } from '../origin.ts'
+import { keyedHash } from '../middleware/client-address.ts'
 import { regionOf } from '../region.ts'
 import { described, networkName, roomName } from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
+
+// Writes a member's origin into its join of a group (protocol/core/room/origin.ts).
+
+/** The data that Cloudflare adds to a request. A local edge may have none. */
+interface Located {
+  readonly cf?: { readonly latitude?: unknown; readonly longitude?: unknown; readonly asn?: unknown }
+}
+
+async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
+  const { latitude, longitude, asn } = (c.req.raw as unknown as Located).cf ?? {}
+  const mac = typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
+  const [high = 0, middle = 0, low = 0] = mac
+  const origin = encodeOrigin({
+    place: placeOf(Number(latitude), Number(longitude)),
+    network: (high << 16) | (middle << 8) | low,
+    joinedAtSeconds: Math.floor(Date.now() / 1_000),
+  })
+  return { ...join, metadata: concat([origin, join.metadata]) }
+}
 
 const path = { room: described('Any text on one line', roomName) }
 const query = { network: networkName }

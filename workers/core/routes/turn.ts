@@ -2,7 +2,12 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
-import { TURN_RETRY_MS, TURN_SERVERS_MAX } from '../../../protocol/core/edge/turn/limits.ts'
+import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import {
+  TURN_REQUESTS_BURST,
+  TURN_REQUESTS_PER_SECOND,
+  TURN_RETRY_MS,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { regionOf } from '../region.ts'
@@ -18,12 +23,20 @@ import {
   optional,
   text,
 } from '../schema.ts'
-import { cloudflareServers, type UpstreamFailure } from '../turn/cloudflare.ts'
-import { coturnServer } from '../turn/coturn.ts'
-import { type TurnProvider, turnProvider } from '../turn/provider.ts'
-import { Allowance } from '../turn/rate-limit.ts'
-import { rankTurnServers } from '../turn/server-selection.ts'
+import {
+  cloudflareServers,
+  coturnServer,
+  rankTurnServers,
+  type TurnProvider,
+  turnProvider,
+  type UpstreamFailure,
+} from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
+
+/** Passes whose requests an isolate counts, 64 bytes each. Above: the oldest is forgotten. */
+const TURN_BUCKETS_MAX = 10_000
+/** How many of a deployment's TURN servers a connection begins with: the nearest, and a spare. */
+const TURN_SERVERS_MAX = 2
 
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
@@ -58,7 +71,8 @@ export const turnRoutes: Routes = {
 }
 
 /** Shared by all requests of this isolate. */
-const allowance = new Allowance()
+const buckets = new BucketTable(TURN_BUCKETS_MAX)
+const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
 async function turn(c: EdgeContext): Promise<Response> {
@@ -71,7 +85,7 @@ async function turn(c: EdgeContext): Promise<Response> {
     return c.json(body, 200, NO_STORE)
   }
   const nowMs = Date.now()
-  const retryAfterMs = allowance.take(toBase64url(subject), nowMs)
+  const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
   if (retryAfterMs > 0)
     return refuse(c, 429, 'rate-limited', 'this peer asked for credentials too often', { retryAfterMs })
   const { lifetimeMs } = provider

@@ -10,9 +10,8 @@ import {
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/circuit-breaker/limits.ts'
-import { RATE_CONNECTIONS } from '../../../protocol/core/edge/rate-limit/connection-limit.ts'
-import * as limits from '../../../protocol/core/edge/rate-limit/gateway-limits.ts'
+import { SOCKETS_PER_ADDRESS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
@@ -33,11 +32,6 @@ import {
   text,
   type ValuesOf,
 } from '../../../protocol/core/edge/settings/setting-types.ts'
-import {
-  TURN_LIFETIME_MAX_MS,
-  TURN_LIFETIME_MIN_MS,
-  TURN_LIFETIME_MS,
-} from '../../../protocol/core/edge/turn/limits.ts'
 import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
 import { PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
@@ -53,6 +47,13 @@ import {
   parseTurnUrls,
   TURN_API_BASE,
 } from './parsers.ts'
+
+/** One hour, as for a pass, so a banned peer loses them as soon. A relayed connection restarts ICE once an hour. */
+const TURN_LIFETIME_MS = 3_600_000
+/** Shorter lifetimes would end before a connection is made. */
+const TURN_LIFETIME_MIN_MS = 5_000
+/** The longest lifetime that Cloudflare allows. */
+const TURN_LIFETIME_MAX_MS = 172_800_000
 
 const rate = (description: string, perSecond: number) =>
   integer(description, { default: perSecond, min: 0, max: 1_000_000 })
@@ -101,18 +102,20 @@ const CLIENTS = {
 
 const PROTECTION = {
   BUDGET_SCALE,
+  // Offices and mobile carriers share an address. A page makes four requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rate(
     'requests from one address in each isolate, with a burst of ten seconds. 0: no limit',
-    limits.RATE_ADDRESS_PER_SECOND,
+    100,
   ),
-  RATE_PEER_PER_SECOND: rate('the same for one peer with a pass', limits.RATE_PEER_PER_SECOND),
-  RATE_NETWORK_PER_SECOND: rate('the same for one network', limits.RATE_NETWORK_PER_SECOND),
+  RATE_PEER_PER_SECOND: rate('the same for one peer with a pass', 50),
+  RATE_NETWORK_PER_SECOND: rate('the same for one network', 2_000),
+  // At the default rate, requests take about a quarter of a core.
   OVERLOAD_REQUESTS_PER_SECOND: rate(
     'requests in an isolate at which it is overloaded. Then each address can send only what a page needs to open. 0: never',
-    limits.PRESSED_PER_SECOND,
+    500,
   ),
-  RATE_CONNECTIONS,
-  RATE_LOCAL: oneOf(
+  SOCKETS_PER_ADDRESS_MAX,
+  RATE_LIMIT_LOCAL: oneOf(
     '`on`: all clients without a known address share one limit. `off`: they have none, for development',
     ['off', 'on'],
     'off',

@@ -7,12 +7,11 @@ import {
   LineSplitter,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import {
-  TUNNEL_EVENT_LENGTH_MAX,
-  TUNNEL_HEARTBEAT_MS,
-  TUNNELS_HELD_MAX,
-} from '../../../protocol/core/edge/tunnel/limits.ts'
+import { TUNNEL_EVENT_LENGTH_MAX, TUNNELS_HELD_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
 import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+
+/** An idle tunnel writes this often, because workerd notices a closed client only when a write fails. */
+const TUNNEL_HEARTBEAT_MS = 3_000
 
 const NORMAL = 1000
 /** A comment, which clients ignore. */
@@ -21,8 +20,8 @@ const HEARTBEAT = ':\n\n'
 const BROKEN = { code: 1006, reason: '' }
 
 /** The characters that each tunnel of this isolate holds, in the order in which they began to hold any. */
-const holders = new Map<Tunnel, number>()
-let heldByAll = 0
+const bufferedByTunnel = new Map<Tunnel, number>()
+let bufferedTotal = 0
 
 export class Tunnel {
   /** Server-sent events. They stay in `#unread` until the client reads, so that they can be counted and dropped. */
@@ -127,10 +126,10 @@ export class Tunnel {
   /** If the isolate holds too much, evicts the tunnels that have been behind for the longest time. */
   #account(): void {
     const held = this.#unreadLength + this.#posted.held
-    heldByAll += held - (holders.get(this) ?? 0)
-    if (held === 0) holders.delete(this)
-    else holders.set(this, held)
-    if (heldByAll > TUNNELS_HELD_MAX) (holders.keys().next().value as Tunnel).#evict()
+    bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
+    if (held === 0) bufferedByTunnel.delete(this)
+    else bufferedByTunnel.set(this, held)
+    if (bufferedTotal > TUNNELS_HELD_MAX) (bufferedByTunnel.keys().next().value as Tunnel).#evict()
   }
 
   #cancel(): void {

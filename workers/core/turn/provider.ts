@@ -1,6 +1,151 @@
 // Chooses the source of TURN credentials by the settings: Cloudflare's service, your own coturn, or none.
 
+import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
+import type { Region } from '../../../protocol/core/edge/regions.ts'
+import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
+import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'
+import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { readAtMost } from '../request-body.ts'
+import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Settings } from '../settings/settings.ts'
+
+// Ranks the operator's own TURN servers for a peer. The order is always the same for a peer, because open connections continue to use their
+// servers with renewed credentials.
+
+interface RankedServer {
+  readonly host: string
+  readonly score: number
+  readonly urls: readonly string[]
+}
+
+/** Returns the servers by score, the best first. The peer's id orders servers with the same score, which spreads the load. */
+export function rankTurnServers(
+  urls: readonly string[],
+  regions: ReadonlyMap<string, Region>,
+  peer: { readonly id: string; readonly region: Region | undefined },
+): readonly RankedServer[] {
+  return rendezvousOrder([...new Set(urls.map(hostOf))], peer.id)
+    .map((host) => ({
+      host,
+      score: relayScore({ region: regions.get(host) }, peer.region),
+      urls: urls.filter((url) => hostOf(url) === host),
+    }))
+    .sort((one, other) => other.score - one.score)
+    .slice(0, TURN_SERVERS_NAMED)
+}
+
+/** The host identifies a server, as in `turns:host:443?transport=tcp`. */
+function hostOf(url: string): string {
+  return /^turns?:(\[[^\]]*\]|[^:?]*)/i.exec(url)?.[1]?.toLowerCase() ?? url
+}
+
+// Gets credentials from Cloudflare's TURN service with the deployment's key: POST turn/keys/:id/credentials/generate-ice-servers
+// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). Peers learn no details of failures.
+
+/** `turn-refused`: the service refused. `turn-unavailable`: it did not answer, or is overloaded. */
+export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
+
+export async function cloudflareServers(
+  address: URL,
+  token: string,
+  lifetimeMs: number,
+): Promise<readonly IceServer[] | UpstreamFailure> {
+  let response: Response
+  let body: Uint8Array | undefined
+  try {
+    response = await fetch(address, {
+      method: 'POST',
+      headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
+      body: JSON.stringify({ ttl: Math.floor(lifetimeMs / 1_000) }),
+      // No redirects, because they would get the token.
+      redirect: 'manual',
+      signal: AbortSignal.timeout(TURN_UPSTREAM_MS),
+    })
+    body = await readAtMost(response, TURN_UPSTREAM_BYTES_MAX)
+  } catch {
+    return 'turn-unavailable'
+  }
+  if (response.status === 429 || response.status >= 500) return 'turn-unavailable'
+  if (!response.ok || body === undefined) return 'turn-refused'
+  const servers = parseIceServers(iceServersOf(new TextDecoder().decode(body)))
+  const usable = servers?.map(withoutBlocked).filter(({ urls }) => urls.length > 0) ?? []
+  return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
+}
+
+function iceServersOf(text: string): unknown {
+  try {
+    return (JSON.parse(text) as { iceServers?: unknown } | null)?.iceServers
+  } catch {
+    return undefined
+  }
+}
+
+/** Browsers never use port 53, but wait for it. */
+function withoutBlocked(server: IceServer): IceServer {
+  const { urls } = server
+  const list = typeof urls === 'string' ? [urls] : urls
+  return { ...server, urls: list.filter((url) => !/:53(\?|$)/.test(url)) }
+}
+
+// Makes credentials that a TURN server can check by itself ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
+// use-auth-secret). The user name has the expiry and a label, and the password is its HMAC-SHA1.
+
+const LABEL = 'waypost/1 turn label' // makes labels in the log of a TURN server useless elsewhere
+const LABEL_BYTES = 8
+
+/** `subject`: the peer's id. The TURN server does not learn it. */
+export async function coturnServer(
+  urls: readonly string[],
+  secret: string,
+  subject: Uint8Array,
+  expiresAtMs: number,
+): Promise<IceServer> {
+  const username = `${Math.floor(expiresAtMs / 1_000)}:${await labelOf(secret, subject)}`
+  const mac = await hmac('SHA-1', secret, new TextEncoder().encode(username))
+  return { urls, username, credential: btoa(String.fromCharCode(...mac)) }
+}
+
+/**
+ * Returns a label that is always the same for a peer, so that a server can limit the peer. Without the secret, the label does not identify
+ * the peer.
+ */
+async function labelOf(secret: string, subject: Uint8Array): Promise<string> {
+  const label = new TextEncoder().encode(LABEL)
+  const bytes = new Uint8Array(label.length + subject.length)
+  bytes.set(label)
+  bytes.set(subject, label.length)
+  const hash = await hmac('SHA-256', secret, bytes)
+  return [...hash.subarray(0, LABEL_BYTES)].map((byte) => byte.toString(16).padStart(2, '0')).join('')
+}
+
+export async function hmac(
+  hash: 'SHA-1' | 'SHA-256',
+  secret: string,
+  bytes: Uint8Array,
+): Promise<Uint8Array> {
+  const algorithm = { name: 'HMAC', hash }
+  const key = await crypto.subtle.importKey('raw', new TextEncoder().encode(secret), algorithm, false, [
+    'sign',
+  ])
+  return new Uint8Array(await crypto.subtle.sign(algorithm, key, bytes as Uint8Array<ArrayBuffer>))
+}
+
+// The part of the ICE servers that callers without a pass may see. GET /v1/turn has the rest.
+
+/** Removes TURN addresses and all credentials. One entry may have addresses of both kinds. */
+export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
+  return servers.flatMap(({ urls }) => {
+    const stun = [urls].flat().filter(isStunUrl)
+    return stun.length === 0 ? [] : [{ urls: typeof urls === 'string' ? urls : stun }]
+  })
+}
+
+export function hasTurn(settings: Settings): boolean {
+  return (
+    turnProvider(settings) !== undefined || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
+  )
+}
 
 export type TurnProvider =
   | {

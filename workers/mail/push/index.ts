@@ -75,6 +75,6 @@ async function store(c: EdgeContext, subscription: Subscription | null): Promise
   if (mailbox instanceof Response) return mailbox
   // Subscribing pays for the deletion too. The cost of the mailbox covers the bytes, because each subscription replaces the last.
   if (subscription !== null) await pay(c, ownerCost(3))
-  await mailbox.askFeature('push', subscription)
+  await mailbox.requestFeature('push', subscription)
   return c.body(null, 204)
 }

@@ -5,21 +5,23 @@
 // not stop calls to the others. If many objects fail at once, the class opens.
 
 import type { Random } from '../../base/machine-interface.ts'
-import type { CallCounts } from './call-window.ts'
 import {
   BREAKER,
   type BreakerCall,
   type BreakerState,
+  type CallCounts,
   type CallOutcome,
   CircuitBreaker,
+  CLASS_CALLS_MIN,
   type Health,
 } from './circuit-breaker.ts'
-import { CLASS_CALLS_MIN, DOUBTFUL_OBJECTS_MAX } from './limits.ts'
 
-const ONE = BREAKER
-const WHOLE = { ...BREAKER, callsMin: CLASS_CALLS_MIN }
+/** Objects with a breaker of their own, for each class and isolate. Each takes about 1 KiB. Above: the oldest breaker is deleted. */
+const FAILING_OBJECTS_MAX = 512
 
-/** A call in progress, for `ended`. */
+const CLASS_CONFIG = { ...BREAKER, callsMin: CLASS_CALLS_MIN }
+
+/** A call in progress, for `record`. */
 export interface ObjectCall {
   readonly name: string
   readonly ofClass: BreakerCall
@@ -34,48 +36,48 @@ export type ObjectVerdict =
 export class BreakerTable {
   readonly #random: Random | undefined
   readonly #objectsMax: number
-  readonly #whole: CircuitBreaker
+  readonly #classBreaker: CircuitBreaker
   /** Objects that failed lately, the oldest first. */
   readonly #objects = new Map<string, CircuitBreaker>()
 
-  constructor(random?: Random, objectsMax: number = DOUBTFUL_OBJECTS_MAX) {
+  constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
     this.#objectsMax = objectsMax
-    this.#whole = new CircuitBreaker(WHOLE, random)
+    this.#classBreaker = new CircuitBreaker(CLASS_CONFIG, random)
   }
 
-  ask(name: string, nowMs: number): ObjectVerdict {
+  tryCall(name: string, nowMs: number): ObjectVerdict {
     const object = this.#objects.get(name)
-    const one = object?.ask(nowMs)
+    const one = object?.tryCall(nowMs)
     if (one?.pass === false) return { ...one, by: 'object' }
-    const whole = this.#whole.ask(nowMs)
+    const whole = this.#classBreaker.tryCall(nowMs)
     if (whole.pass) return { pass: true, call: { name, ofClass: whole.call, ofObject: one?.call } }
-    if (one !== undefined) object?.ended(one.call, 'unheard', nowMs)
+    if (one !== undefined) object?.record(one.call, 'inconclusive', nowMs)
     return { ...whole, by: 'class' }
   }
 
-  ended({ name, ofClass, ofObject }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
-    const bad = this.#whole.isBad(ofClass, outcome, nowMs)
+  record({ name, ofClass, ofObject }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
+    const bad = this.#classBreaker.isBad(ofClass, outcome, nowMs)
     const known = this.#objects.get(name)
-    const isNews = !bad || known === undefined || known.state === 'closed'
-    this.#whole.ended(ofClass, isNews ? outcome : 'unheard', nowMs)
+    const countsForClass = !bad || known === undefined || known.state === 'closed'
+    this.#classBreaker.record(ofClass, countsForClass ? outcome : 'inconclusive', nowMs)
     if (known !== undefined) {
-      if (ofObject !== undefined) known.ended(ofObject, outcome, nowMs)
-      else known.noted(ofClass.beganAtMs, outcome, nowMs)
+      if (ofObject !== undefined) known.record(ofObject, outcome, nowMs)
+      else known.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
       if (known.state === 'closed' && known.counts(nowMs).bad === 0) this.#objects.delete(name)
-    } else if (bad) this.#doubt(name).noted(ofClass.beganAtMs, outcome, nowMs)
+    } else if (bad) this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
   }
 
   get state(): BreakerState {
-    return this.#whole.state
+    return this.#classBreaker.state
   }
 
   health(nowMs: number): Health {
-    return this.#whole.health(nowMs)
+    return this.#classBreaker.health(nowMs)
   }
 
   counts(nowMs: number): CallCounts {
-    return this.#whole.counts(nowMs)
+    return this.#classBreaker.counts(nowMs)
   }
 
   /** Counts objects that failed lately, by the state of their breakers. */
@@ -85,12 +87,12 @@ export class BreakerTable {
     return counts
   }
 
-  #doubt(name: string): CircuitBreaker {
+  #addBreaker(name: string): CircuitBreaker {
     if (this.#objects.size >= this.#objectsMax) {
       const [longest] = this.#objects.keys()
       if (longest !== undefined) this.#objects.delete(longest)
     }
-    const breaker = new CircuitBreaker(ONE, this.#random)
+    const breaker = new CircuitBreaker(BREAKER, this.#random)
     this.#objects.set(name, breaker)
     return breaker
   }

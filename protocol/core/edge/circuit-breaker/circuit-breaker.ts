@@ -7,20 +7,93 @@
 // The result of a call counts only if the state has not changed since the call began.
 
 import type { Random } from '../../base/machine-interface.ts'
-import { type CallCounts, CallWindow } from './call-window.ts'
-import {
-  BREAKER_BAD_SHARE,
-  BREAKER_OPEN_MAX_MS,
-  BREAKER_OPEN_MS,
-  BREAKER_SUCCESSES,
-  BREAKER_WINDOW_MS,
-  CALL_PROMPT_MS,
-  CALL_SLOW_MS,
-  CALL_TIMEOUT_MS,
-  DEGRADED_SHARE,
-  HEALTHY_SHARE,
-  OBJECT_CALLS_MIN,
-} from './limits.ts'
+
+// Limits of circuit breakers and load shedding.
+
+/** Callers give up after this time. A mailbox that reads from a cold disk needs one or two seconds. */
+export const CALL_TIMEOUT_MS = 10_000
+
+/** The same for a class. One bad object makes at most a quarter of these calls before its own breaker opens. */
+export const CLASS_CALLS_MIN = 20
+/** How long a breaker stays open at first. An object that moved answers again by then. */
+export const BREAKER_OPEN_MS = 1_000
+
+/** Slices of that period, which expire one by one. */
+const BREAKER_SLICES = 10
+/** The breaker of an object needs at least this many calls. Fewer can be chance, or a deploy that moved the object. */
+export const OBJECT_CALLS_MIN = 5
+/** Healthy: at least this share of the calls succeeds, and is prompt. */
+const HEALTHY_SHARE = 0.95
+/** Degraded: at least this share succeeds. Below: unhealthy. */
+const DEGRADED_SHARE = 0.8
+
+// Counts recent calls by result. Time is divided into slices, and the oldest slice expires as a whole.
+
+export interface CallCounts {
+  readonly calls: number
+  readonly failed: number
+  /** Calls that failed or were slow. They open a breaker. */
+  readonly bad: number
+  /** Calls that failed or were not prompt. */
+  readonly late: number
+}
+
+type Counts = { -readonly [name in keyof CallCounts]: number }
+
+const none = (): Counts => ({ calls: 0, failed: 0, bad: 0, late: 0 })
+
+class CallWindow {
+  readonly #sliceMs: number
+  readonly #slices: Counts[] = Array.from({ length: BREAKER_SLICES }, none)
+  #sum = none()
+  /** The number of the newest slice since 1970. */
+  #newest = 0
+
+  constructor(windowMs: number) {
+    this.#sliceMs = windowMs / BREAKER_SLICES
+  }
+
+  add(
+    call: { readonly failed: boolean; readonly bad: boolean; readonly late: boolean },
+    nowMs: number,
+  ): void {
+    this.#expire(nowMs)
+    for (const counts of [this.#slices[this.#newest % BREAKER_SLICES] as Counts, this.#sum]) {
+      counts.calls++
+      if (call.failed) counts.failed++
+      if (call.bad) counts.bad++
+      if (call.late) counts.late++
+    }
+  }
+
+  counts(nowMs: number): CallCounts {
+    this.#expire(nowMs)
+    return this.#sum
+  }
+
+  clear(): void {
+    for (const slice of this.#slices) Object.assign(slice, none())
+    this.#sum = none()
+  }
+
+  /** Does nothing if the clock went back. */
+  #expire(nowMs: number): void {
+    const newest = Math.floor(nowMs / this.#sliceMs)
+    if (newest - this.#newest >= BREAKER_SLICES) {
+      this.clear()
+      this.#newest = newest
+      return
+    }
+    while (this.#newest < newest) {
+      const slice = this.#slices[++this.#newest % BREAKER_SLICES] as Counts
+      this.#sum.calls -= slice.calls
+      this.#sum.failed -= slice.failed
+      this.#sum.bad -= slice.bad
+      this.#sum.late -= slice.late
+      Object.assign(slice, none())
+    }
+  }
+}
 
 export const BREAKER_STATES = ['closed', 'half-open', 'open'] as const
 export type BreakerState = (typeof BREAKER_STATES)[number]
@@ -36,7 +109,7 @@ export interface BreakerConfig {
   /** A call that took this long is bad, even if it succeeded. */
   readonly slowMs: number
   /** A call that took less is prompt. */
-  readonly promptMs: number
+  readonly fastMs: number
   /** How long it stays open at first, and at most. */
   readonly openMs: number
   readonly openMaxMs: number
@@ -47,21 +120,24 @@ export interface BreakerConfig {
 }
 
 export const BREAKER: BreakerConfig = {
-  windowMs: BREAKER_WINDOW_MS,
+  // Long enough to judge a dependency that is called only once a second.
+  windowMs: 10_000,
   callsMin: OBJECT_CALLS_MIN,
-  badShare: BREAKER_BAD_SHARE,
-  slowMs: CALL_SLOW_MS,
-  promptMs: CALL_PROMPT_MS,
+  badShare: 0.5,
+  // Even when 1,000 peers join a room at once, each waits less than this.
+  slowMs: 5_000,
+  // A round trip across a continent, plus the object's own work.
+  fastMs: 500,
   openMs: BREAKER_OPEN_MS,
-  openMaxMs: BREAKER_OPEN_MAX_MS,
-  successes: BREAKER_SUCCESSES,
+  openMaxMs: 30_000,
+  successes: 2,
   probeMs: CALL_TIMEOUT_MS,
 }
 
-/** A call in progress, for `ended`. */
+/** A call in progress, for `record`. */
 export interface BreakerCall {
   readonly beganAtMs: number
-  readonly era: number
+  readonly epoch: number
 }
 
 export type BreakerVerdict =
@@ -69,16 +145,16 @@ export type BreakerVerdict =
   | { readonly pass: false; readonly retryAfterMs: number }
 
 /**
- * `unheard`: the result says nothing about the dependency, for example because the caller gave up.
+ * `inconclusive`: the result says nothing about the dependency, for example because the caller gave up.
  */
-export type CallOutcome = 'succeeded' | 'failed' | 'unheard'
+export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 export class CircuitBreaker {
   readonly #config: BreakerConfig
   readonly #random: Random
   readonly #window: CallWindow
   #state: BreakerState = 'closed'
-  #era = 0
+  #epoch = 0
   #openUntilMs = 0
   /** How often it opened since it was last closed. */
   #openings = 0
@@ -96,8 +172,8 @@ export class CircuitBreaker {
     return this.#state
   }
 
-  ask(nowMs: number): BreakerVerdict {
-    this.#giveUpProbe(nowMs)
+  tryCall(nowMs: number): BreakerVerdict {
+    this.#expireProbe(nowMs)
     if (this.#state === 'open') {
       if (nowMs < this.#openUntilMs)
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
@@ -105,7 +181,7 @@ export class CircuitBreaker {
       this.#window.clear()
       this.#enter('half-open')
     }
-    const call = { beganAtMs: nowMs, era: this.#era }
+    const call = { beganAtMs: nowMs, epoch: this.#epoch }
     if (this.#state === 'closed') return { pass: true, call }
     if (this.#probe !== undefined)
       return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#config.probeMs - nowMs }
@@ -113,25 +189,25 @@ export class CircuitBreaker {
     return { pass: true, call }
   }
 
-  ended(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
-    if (call.era !== this.#era) return
+  record(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
+    if (call.epoch !== this.#epoch) return
     if (call === this.#probe) this.#probe = undefined
     else if (this.#state !== 'closed') return
-    if (outcome === 'unheard') return
-    const bad = this.#note(call, outcome, nowMs)
+    if (outcome === 'inconclusive') return
+    const bad = this.#count(call, outcome, nowMs)
     if (this.#state === 'closed') {
-      if (bad && this.#isTooBad(nowMs)) this.#open(nowMs)
+      if (bad && this.#shouldOpen(nowMs)) this.#open(nowMs)
     } else if (bad) this.#open(nowMs)
     else if (++this.#successes >= this.#config.successes) this.#close()
   }
 
-  /** Reports a call that was made without `ask`. It counts only while the breaker is closed. */
-  noted(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
-    this.ended({ beganAtMs, era: this.#era }, outcome, nowMs)
+  /** Reports a call that was made without `tryCall`. It counts only while the breaker is closed. */
+  recordUntracked(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
+    this.record({ beganAtMs, epoch: this.#epoch }, outcome, nowMs)
   }
 
   isBad(call: { readonly beganAtMs: number }, outcome: CallOutcome, nowMs: number): boolean {
-    if (outcome === 'unheard') return false
+    if (outcome === 'inconclusive') return false
     return outcome === 'failed' || nowMs - call.beganAtMs >= this.#config.slowMs
   }
 
@@ -143,20 +219,20 @@ export class CircuitBreaker {
     return healthOf(this.#state, this.counts(nowMs))
   }
 
-  #note(call: BreakerCall, outcome: CallOutcome, nowMs: number): boolean {
+  #count(call: BreakerCall, outcome: CallOutcome, nowMs: number): boolean {
     const bad = this.isBad(call, outcome, nowMs)
     const failed = outcome === 'failed'
-    const late = failed || nowMs - call.beganAtMs > this.#config.promptMs
-    this.#window.note({ failed, bad, late }, nowMs)
+    const late = failed || nowMs - call.beganAtMs > this.#config.fastMs
+    this.#window.add({ failed, bad, late }, nowMs)
     return bad
   }
 
-  #isTooBad(nowMs: number): boolean {
+  #shouldOpen(nowMs: number): boolean {
     const { calls, bad } = this.#window.counts(nowMs)
     return calls >= this.#config.callsMin && bad >= calls * this.#config.badShare
   }
 
-  #giveUpProbe(nowMs: number): void {
+  #expireProbe(nowMs: number): void {
     const probe = this.#probe
     if (probe !== undefined && nowMs - probe.beganAtMs >= this.#config.probeMs) this.#open(nowMs)
   }
@@ -175,7 +251,7 @@ export class CircuitBreaker {
 
   #enter(state: BreakerState): void {
     this.#state = state
-    this.#era++
+    this.#epoch++
     this.#probe = undefined
     this.#successes = 0
   }

@@ -43,15 +43,3 @@ export const FLOOD = { frameLengthMax: MIB, rate: { perSecond: 2_000, burst: 30_
 export const COPIES_RATE: Rate = { perSecond: 3_000, burst: 30_000 }
 /** Clients repeat an id from an offer in their answer. So a frame with a longer id is dropped. */
 export const ECHOED_ID_LENGTH_MAX = 128
-
-/** Unread bytes of one socket, besides its largest frame. Above: `slow-reader`. */
-export const UNREAD_MAX = MIB
-/** While an object has more unread bytes than this, a socket may have only `UNREAD_MAX_CROWDED`. */
-export const UNREAD_CROWDED_AT = 8 * MIB
-export const UNREAD_MAX_CROWDED = 32 * KIB
-/** An object that stays above `objectUnreadMax` for this time restarts, because nothing else frees the bytes. */
-export const UNREAD_RESTART_MS = 5_000
-/** An address with this share of `objectUnreadMax` gets no further frame or socket. So it cannot force a restart alone. */
-export const UNREAD_ADDRESS_SHARE = 0.25
-/** An object adds up the unread bytes of all sockets each time it has sent this much. */
-export const UNREAD_COUNT_EVERY = 2 * MIB

@@ -3,12 +3,12 @@
 import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
 export class BucketTable {
-  readonly #most: number
+  readonly #sizeMax: number
   /** The least recently used first. */
   readonly #paidUntilMs = new Map<string, number>()
 
-  constructor(most: number) {
-    this.#most = most
+  constructor(sizeMax: number) {
+    this.#sizeMax = sizeMax
   }
 
   get size(): number {
@@ -21,8 +21,14 @@ export class BucketTable {
     if (!taken.ok) return taken
     this.#paidUntilMs.delete(name)
     this.#paidUntilMs.set(name, taken.paidUntilMs)
-    if (this.#paidUntilMs.size > this.#most) this.#makeRoom(nowMs)
+    if (this.#paidUntilMs.size > this.#sizeMax) this.#makeRoom(nowMs)
     return taken
+  }
+
+  /** Takes one token and returns 0, or returns how many milliseconds remain until a token is available. */
+  takeOrWaitMs(name: string, rate: Rate, nowMs: number, share = 1): number {
+    const taken = this.take(name, rate, nowMs, share)
+    return taken.ok ? 0 : taken.retryAfterMs
   }
 
   /** Returns which part of the burst is spent, from 0 to 1. */
@@ -42,6 +48,6 @@ export class BucketTable {
     for (const [name, paidUntilMs] of this.#paidUntilMs)
       if (paidUntilMs <= nowMs) this.#paidUntilMs.delete(name)
     const [first] = this.#paidUntilMs.keys()
-    if (first !== undefined && this.#paidUntilMs.size > this.#most) this.#paidUntilMs.delete(first)
+    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax) this.#paidUntilMs.delete(first)
   }
 }

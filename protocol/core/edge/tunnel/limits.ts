@@ -6,11 +6,5 @@ import { KIB, MIB } from '../../base/units.ts'
 export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
 /** Characters in one request of the client. Longer text continues in the next request. */
 export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
-/** The shortest time between two requests of a tunnel. An office behind a proxy shares one rate limit. */
-export const TUNNEL_POST_PERIOD_MS = 50
 /** Characters that all tunnels of an isolate hold: at most a quarter of its memory. Above: the tunnel that has been behind for the longest time closes. */
 export const TUNNELS_HELD_MAX = 16 * MIB
-/** An idle tunnel writes this often, because workerd notices a closed client only when a write fails. */
-export const TUNNEL_HEARTBEAT_MS = 3_000
-/** A test socket must get its first message within this time. Enough for a slow mobile handshake. */
-export const SOCKET_PROBE_MS = 3_000

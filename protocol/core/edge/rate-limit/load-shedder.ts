@@ -1,0 +1,90 @@
+// Decides which requests an overloaded isolate refuses. An isolate can be overloaded in two ways:
+//
+// 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood comes from fewer addresses than real
+//    traffic does, so while this lasts, each address is limited to the few requests that a page needs to load.
+// 2. Too many requests are in flight, usually because Durable Objects are slow. Low priorities are then refused first, and critical
+//    requests never. Each priority keeps a share of the capacity, so a flood at one priority cannot starve the ones below it.
+
+import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
+import { BucketTable } from './bucket-table.ts'
+import { RATE_BUCKETS_MAX } from './limits.ts'
+
+/** The overload ends this long after the last second with too many requests. */
+export const OVERLOAD_HOLD_MS = 5_000
+/** During an overload, an address can load five pages at once, and then one every four seconds. */
+export const OVERLOAD_ADDRESS_BURST = 20
+/** A peer that already has a pass only needs to reconnect and make a few writes. */
+export const OVERLOAD_PEER_BURST = 10
+const ADDRESS_RATE = { perSecond: 1, burst: OVERLOAD_ADDRESS_BURST }
+const PEER_RATE = { perSecond: 1, burst: OVERLOAD_PEER_BURST }
+
+/** The default limit on requests in flight. With 64 KiB bodies, this many fill half of an isolate's 128 MB. */
+export const IN_FLIGHT_MAX = 1_024
+/** A request stops counting as in flight after this long, because its client must have left or an object never responded. */
+export const IN_FLIGHT_MS_MAX = 60_000
+/** The fraction of the in-flight limit above which each priority is restricted to its share. */
+const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, low: 0.5 } as const
+/** How long a refused client should wait before it retries. Clients add their own jitter. */
+const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
+
+/** The priorities share the capacity 4 : 2 : 1 : 0.5, as they do in the priority queue. */
+const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
+const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
+
+/** Methods that admit a request return 0, or the number of milliseconds that a refused client should wait. */
+export class LoadShedder {
+  readonly #addresses = new BucketTable(RATE_BUCKETS_MAX)
+  readonly #peers = new BucketTable(RATE_BUCKETS_MAX)
+  #second = 0
+  #arrivals = 0
+  #floodedUntilMs = 0
+  /** The start times of the requests in flight, oldest first. */
+  readonly #started: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
+
+  /** Counts an arriving request, and returns true while requests arrive too fast. A limit of 0 disables the check. */
+  countArrival(perSecondMax: number, nowMs: number): boolean {
+    const second = Math.floor(nowMs / 1_000)
+    if (second !== this.#second) {
+      this.#second = second
+      this.#arrivals = 0
+    }
+    if (++this.#arrivals > perSecondMax) this.#floodedUntilMs = nowMs + OVERLOAD_HOLD_MS
+    return perSecondMax > 0 && nowMs < this.#floodedUntilMs
+  }
+
+  addressWaitMs(address: string, nowMs: number): number {
+    return this.#addresses.takeOrWaitMs(address, ADDRESS_RATE, nowMs)
+  }
+
+  /** A peer with a pass has its own limit, because it may share its address with the source of the flood. */
+  peerWaitMs(peer: string, nowMs: number): number {
+    return this.#peers.takeOrWaitMs(peer, PEER_RATE, nowMs)
+  }
+
+  /**
+   * Admits a request and counts it as in flight until `leave` is called.
+   *
+   * `isSlow` means that Durable Objects are responding slowly. That restricts reads and writes, but not joins: a crowd that joins at once
+   * slows down its own room, and refused peers would only come back.
+   */
+  enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
+    const all = Object.values(this.#started)
+    for (const times of all) while ((times[0] ?? nowMs) < nowMs - IN_FLIGHT_MS_MAX) times.shift()
+    const inFlight = all.reduce((sum, { length }) => sum + length, 0)
+    const isRestricted =
+      (isSlow && (priority === 'normal' || priority === 'low')) ||
+      inFlight >= inFlightMax * SHED_FROM[priority]
+    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority)) return RETRY_MS[priority]
+    this.#started[priority].push(nowMs)
+    return 0
+  }
+
+  leave(priority: Priority): void {
+    // Removing the newest entry lets the entries of requests that never finish grow old and expire.
+    this.#started[priority].pop()
+  }
+
+  inFlight(priority: Priority): number {
+    return this.#started[priority].length
+  }
+}

@@ -1,0 +1,206 @@
+// Admission to rooms, in workerd. A room admits a peer with a valid pass of its own, for this
+// network and for rooms. Rooms also renew the passes of their members.
+
+import { evictDurableObject } from 'cloudflare:test'
+import { describe, expect, it } from 'vitest'
+import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
+import { CAPABILITY, readPass } from '../../../protocol/core/admission/pass.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import { TOKEN_COST, TOKENS_BURST } from '../../../protocol/core/room/server/limits.ts'
+import {
+  CLOSE_CODE_BASE,
+  FRAME,
+  PASS_SUBPROTOCOL_PREFIX,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../protocol/core/wire/frame-registry.ts'
+import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { offerOf, passFor } from '../../support/passes.ts'
+import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
+
+const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
+
+const joinOf = (peer = newPeer()): JoinFrame => ({
+  kind: 'join',
+  version: 1,
+  peer,
+  session: newPeer().slice(0, 16),
+  hello: new Uint8Array(),
+  metadata: new Uint8Array(),
+})
+
+async function enters(
+  join: JoinFrame,
+  offered: readonly string[],
+  path = '/v1/rooms/gate',
+): Promise<RoomSocket> {
+  return RoomSocket.of(await upgrade(path, offered), join)
+}
+
+async function expectRefused(offered: readonly string[], code: RefusalCode, path?: string): Promise<void> {
+  const closed = { code: CLOSE_CODE_BASE + REFUSAL[code], reason: code, wasClean: true }
+  expect(await refusedFor(await enters(joinOf(), offered, path))).toEqual({ code, closed })
+}
+
+describe('admission to a room', () => {
+  it('room: admits a peer with a valid pass, at any place among the subprotocols', async () => {
+    const join = joinOf()
+    const [version = '', hello = '', pass = ''] = await offerOf(join)
+    await (await enters(join, [version, hello, pass])).welcomed()
+    await (await enters(join, [pass, hello, version])).welcomed()
+  })
+
+  it('room: refuses the pass of another peer', async () => {
+    await expectRefused(joinSubprotocols(joinOf(), await passFor(newPeer())), 'pass-foreign')
+  })
+
+  it('room: does not announce a join with a stolen pass to the members', async () => {
+    const victim = await RoomSocket.join('victim')
+    await victim.welcomed()
+    const offered = joinSubprotocols(joinOf(victim.peer), await passFor(newPeer()))
+    await expectRefused(offered, 'pass-foreign', '/v1/rooms/victim')
+    await victim.settled()
+    expect([victim.closed, victim.frames.map(({ kind }) => kind)]).toEqual([undefined, ['welcome', 'roster']])
+  })
+
+  it('room: refuses a pass of another network', async () => {
+    const join = joinOf()
+    await expectRefused(await offerOf(join, { network: 'other' }), 'pass-foreign')
+    await expectRefused(await offerOf(join), 'pass-foreign', '/v1/rooms/gate?network=other')
+    await (
+      await enters(join, await offerOf(join, { network: 'other' }), '/v1/rooms/gate?network=other')
+    ).welcomed()
+  })
+
+  it('room: refuses a pass that does not allow rooms', async () => {
+    const capabilities = CAPABILITY.mail | CAPABILITY.records
+    await expectRefused(await offerOf(joinOf(), { capabilities }), 'pass-foreign')
+  })
+
+  it('room: refuses an expired pass', async () => {
+    const join = joinOf()
+    await expectRefused(await offerOf(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
+    await (await enters(join, await offerOf(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
+  })
+
+  it('room: refuses a pass that was changed, or issued with another secret', async () => {
+    await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
+    const join = joinOf()
+    const pass = await passFor(join.peer)
+    // One changed character in the version, the subject, the network, the capabilities, the expiry
+    // and the MAC.
+    for (const [at, code] of [
+      [0, 'pass-malformed'],
+      [20, 'pass-forged'],
+      [48, 'pass-foreign'],
+      [56, 'pass-forged'],
+      [61, 'pass-forged'],
+      [83, 'pass-forged'],
+    ] as const) {
+      const altered = pass.slice(0, at) + (pass[at] === 'B' ? 'C' : 'B') + pass.slice(at + 1)
+      await expectRefused(joinSubprotocols(join, altered), code)
+    }
+  })
+
+  it('room: refuses a join without a pass, with two passes, or with a malformed pass', async () => {
+    const join = joinOf()
+    const [version = '', hello = '', pass = ''] = await offerOf(join)
+    await expectRefused([version, hello], 'pass-malformed')
+    await expectRefused([version, hello, pass, pass], 'pass-malformed')
+    const another = PASS_SUBPROTOCOL_PREFIX + (await passFor(newPeer()))
+    await expectRefused([version, hello, another, pass], 'pass-malformed')
+    await expectRefused([version, hello, pass, another], 'pass-malformed')
+    for (const none of ['', 'A', 'A'.repeat(84), `${pass}A`, pass.slice(0, -1)])
+      await expectRefused([version, hello, PASS_SUBPROTOCOL_PREFIX + none], 'pass-malformed')
+  })
+
+  it('room: ignores a pass in the URL', async () => {
+    const join = joinOf()
+    const pass = await passFor(join.peer)
+    const [version = '', hello = ''] = joinSubprotocols(join, pass)
+    for (const name of ['pass', 'waypost.pass', 'token'])
+      await expectRefused([version, hello], 'pass-malformed', `/v1/rooms/gate?${name}=${pass}`)
+    const stranger = await passFor(newPeer())
+    await (await enters(join, await offerOf(join), `/v1/rooms/gate?pass=${stranger}`)).welcomed()
+  })
+})
+
+describe('rotation of PASS_SECRET', () => {
+  const [first, second, third] = SECRETS
+
+  it('pass: stays valid after one rotation of the secret, but not after two', async () => {
+    const join = joinOf()
+    const offered = await offerOf(join, { secret: first })
+    await deployedWith({ PASS_SECRET: first }, async () => (await enters(join, offered)).welcomed())
+    await deployedWith({ PASS_SECRET: second, PASS_SECRET_PREVIOUS: first }, async () =>
+      (await enters(join, offered)).welcomed(),
+    )
+    await deployedWith({ PASS_SECRET: third, PASS_SECRET_PREVIOUS: second }, () =>
+      expectRefused(offered, 'pass-forged'),
+    )
+    // After a leak, the previous secret is removed at once.
+    await deployedWith({ PASS_SECRET: second }, () => expectRefused(offered, 'pass-forged'))
+  })
+
+  it.each([
+    ['PASS_SECRET', ''],
+    ['PASS_SECRET', 'short'],
+    ['PASS_SECRET_PREVIOUS', 'short'],
+  ])('room: with %s = "%s", refuses all joins as misconfigured', async (name, value) => {
+    await deployedWith({ [name]: value }, async () => expectRefused(await offerOf(joinOf()), 'misconfigured'))
+  })
+})
+
+describe('renewed pass', () => {
+  it('renewed pass: keeps its subject, network and rights, and lasts a full lifetime', async () => {
+    const join = joinOf()
+    const capabilities = CAPABILITY.rooms | CAPABILITY.records
+    const expiresAtMs = Date.now() + 60_000
+    const path = '/v1/rooms/renewal?network=other'
+    const options = { network: 'other', capabilities, expiresAtMs }
+    const member = await enters(join, await offerOf(join, options), path)
+    await member.welcomed()
+    const began = Date.now()
+    member.send({ kind: 'passWanted' })
+    const { pass } = await member.next('pass')
+    const says = readPass(pass)
+    expect(says).toMatchObject({ subject: join.peer, capabilities })
+    expect(says?.expiresAtMs).toBeGreaterThan(began + PASS_LIFETIME_MS - 2_000)
+    expect(says?.expiresAtMs).toBeLessThanOrEqual(Date.now() + PASS_LIFETIME_MS)
+    await expectRefused(joinSubprotocols(join, pass), 'pass-foreign')
+    await (await enters(join, joinSubprotocols(join, pass), path)).welcomed()
+  })
+
+  it('room: renews a pass after it was evicted from memory', async () => {
+    const member = await RoomSocket.join('sleepy')
+    await member.welcomed()
+    await evictDurableObject(roomObject('sleepy'))
+    member.send({ kind: 'passWanted' })
+    const { pass } = await member.next('pass')
+    expect(readPass(pass)?.subject).toEqual(member.peer)
+    await (await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))).welcomed()
+  })
+
+  it('renewed pass: has the rights of the newest socket if a session reconnects with fewer', async () => {
+    const join = joinOf()
+    await (await enters(join, await offerOf(join))).welcomed()
+    const again = await enters(join, await offerOf(join, { capabilities: CAPABILITY.rooms }))
+    expect((await again.welcomed()).resumed).toBe(true)
+    again.send({ kind: 'passWanted' })
+    expect(readPass((await again.next('pass')).pass)?.capabilities).toBe(CAPABILITY.rooms)
+  })
+
+  it('room: limits the rate of pass renewals', async () => {
+    const member = await RoomSocket.join('greedy')
+    await member.welcomed()
+    const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
+    for (let i = 0; i < 2 * most; i++) member.send({ kind: 'passWanted' })
+    expect(await member.next('refusal')).toMatchObject({
+      code: 'rate-limited',
+      refusedType: FRAME.passWanted,
+    })
+    const given = member.frames.filter(({ kind }) => kind === 'pass').length
+    expect(given).toBeLessThanOrEqual(most + 1)
+  })
+})

@@ -1,0 +1,184 @@
+// How a first visitor joins a room with one socket. It signs a request for a pass, and the room
+// issues the pass.
+
+import { exports } from 'cloudflare:workers'
+import { describe, expect, it } from 'vitest'
+import { audienceOf } from '../../../protocol/core/admission/audience.ts'
+import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { readPass } from '../../../protocol/core/admission/pass.ts'
+import {
+  encodePassRequest,
+  makeClientChallenge,
+  socketOfRoom,
+} from '../../../protocol/core/admission/pass-request.ts'
+import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
+import { joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { deployedWith } from '../signaling-room/rooms.edge.ts'
+
+const ORIGIN = 'https://edge.example'
+const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
+
+interface Visitor {
+  readonly join: JoinFrame
+  request(made?: {
+    room?: string
+    network?: string
+    origin?: string
+    session?: Uint8Array
+    challenge?: Challenge
+  }): Promise<string>
+}
+
+async function newVisitor(): Promise<Visitor> {
+  const key = await signatures.signingKey(random(32))
+  const peer = await peerIdOf(hash, key.publicKey)
+  const join = joinOf(peer)
+  return {
+    join,
+    request: async ({ room = 'lobby', network = 'default', origin = ORIGIN, session, challenge } = {}) => {
+      const answered = challenge ?? makeClientChallenge(Date.now(), random)
+      const audience = await audienceOf(hash, origin, network)
+      const proofOfWork = await proofOfWorkOf(answered, audience, peer)
+      const socket = socketOfRoom(room, session ?? (await sessionOf(hash, peer, join.session)))
+      return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))
+    },
+  }
+}
+
+async function proofOfWorkOf(
+  challenge: Challenge,
+  audience: Uint8Array,
+  peer: Uint8Array,
+): Promise<Uint8Array> {
+  if (challenge.bits === 0) return new Uint8Array(PROOF_OF_WORK_BYTES)
+  const place = await proofOfWorkBinding(hash, audience, peer)
+  const searcher = nonceSearcher(sha256Block(), challenge.bytes, place, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  while (!searcher.step(10_000));
+  return searcher.proofOfWork()
+}
+
+/** Opens the socket of `lobby`, from the given address if there is one. */
+async function enter(join: JoinFrame, pass: string, address?: string): Promise<RoomSocket> {
+  const headers = new Headers({
+    Upgrade: 'websocket',
+    'Sec-WebSocket-Protocol': joinSubprotocols(join, pass).join(', '),
+  })
+  if (address !== undefined) headers.set('CF-Connecting-IP', address)
+  return RoomSocket.of(await exports.default.fetch(`${ORIGIN}/v1/rooms/lobby`, { headers }), join)
+}
+
+async function challengeOf(socket: RoomSocket): Promise<Challenge> {
+  const { code, closed } = await refusedFor(socket)
+  const [name, text = ''] = closed.reason.split(' ')
+  expect([code, name]).toEqual(['pass-expired', 'pass-expired'])
+  const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
+  if (challenge === undefined) throw new Error(`no challenge in "${closed.reason}"`)
+  return challenge
+}
+
+describe('first visitor', () => {
+  it('first visitor: joins with a signed request, and gets its pass from the room', async () => {
+    const { join, request } = await newVisitor()
+    const first = await enter(join, await request())
+    const { pass } = await first.next('pass')
+    expect(readPass(pass)).toMatchObject({ subject: join.peer, capabilities: 7 })
+    await first.welcomed()
+    await (await enter(join, pass)).welcomed()
+  })
+
+  it('first visitor: with a wrong clock gets the time from the edge, and joins with its second request', async () => {
+    const { join, request } = await newVisitor()
+    for (const wrongMs of [-120_000, 86_400_000]) {
+      const challenge = makeClientChallenge(Date.now() + wrongMs, random)
+      const told = await challengeOf(await enter(join, await request({ challenge })))
+      expect(Math.abs(told.timeMs - Date.now())).toBeLessThan(10_000)
+      await (await enter(join, await request({ challenge: told }))).welcomed()
+    }
+  })
+
+  it('first visitor: must do a proof of work if its address has used up its free passes', async () => {
+    await deployedWith({ FREE_PASSES_PER_HOUR: '2', PROOF_OF_WORK_BITS: '3' }, async () => {
+      const address = '192.0.2.77'
+      for (let visit = 0; visit < 2; visit++) {
+        const { join, request } = await newVisitor()
+        await (await enter(join, await request(), address)).welcomed()
+      }
+      const { join, request } = await newVisitor()
+      const challenge = await challengeOf(await enter(join, await request(), address))
+      expect(challenge.bits).toBeGreaterThanOrEqual(3)
+      const idle = { ...challenge, bits: 0 }
+      expect((await refusedFor(await enter(join, await request({ challenge: idle }), address))).code).toBe(
+        'pass-malformed',
+      )
+      await (await enter(join, await request({ challenge }), address)).welcomed()
+      const other = await newVisitor()
+      await (await enter(other.join, await other.request(), '192.0.2.78')).welcomed()
+    })
+  })
+
+  it('first visitor: must do a proof of work if no pass is free', async () => {
+    await deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '2' }, async () => {
+      const { join, request } = await newVisitor()
+      const challenge = await challengeOf(await enter(join, await request()))
+      expect(challenge.bits).toBeGreaterThanOrEqual(2)
+      await (await enter(join, await request({ challenge }))).welcomed()
+    })
+  })
+})
+
+describe('signed request', () => {
+  it('signed request: a copy cannot open a second socket', async () => {
+    const { join, request } = await newVisitor()
+    const signed = await request()
+    const first = await enter(join, signed)
+    await first.welcomed()
+    expect((await refusedFor(await enter(join, signed))).code).toBe('pass-expired')
+    expect(first.closed).toBeUndefined()
+  })
+
+  it('signed request: is invalid for another room, session, network, edge or peer', async () => {
+    const { join, request } = await newVisitor()
+    const made = [
+      { room: 'another' },
+      { session: random(join.session.length) },
+      { network: 'another' },
+      { origin: 'https://another.example' },
+    ]
+    for (const elsewhere of made)
+      expect((await refusedFor(await enter(join, await request(elsewhere)))).code).toBe('pass-malformed')
+    const thief = { ...join, peer: newPeer() }
+    expect((await refusedFor(await enter(thief, await request()))).code).toBe('pass-malformed')
+  })
+
+  it('signed request: gets no pass over HTTP', async () => {
+    const { request } = await newVisitor()
+    const body = fromBase64url(await request()) as Uint8Array<ArrayBuffer>
+    const response = await exports.default.fetch(`${ORIGIN}/v1/passes`, { method: 'POST', body })
+    expect([response.status, await response.json()]).toMatchObject([
+      403,
+      { error: { code: 'wrong-signature' } },
+    ])
+  })
+})
+
+it('signed request: its signature is checked only while the address has free passes', async () => {
+  await deployedWith({ FREE_PASSES_PER_HOUR: '3' }, async () => {
+    const { join, request } = await newVisitor()
+    const codes: string[] = []
+    for (let attempt = 0; attempt < 5; attempt++) {
+      const forged = await request({ room: 'another' })
+      codes.push((await refusedFor(await enter(join, forged, '192.0.2.79'))).code)
+    }
+    expect(codes).toEqual([...Array(3).fill('pass-malformed'), ...Array(2).fill('pass-expired')])
+  })
+})

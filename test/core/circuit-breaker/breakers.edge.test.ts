@@ -1,0 +1,39 @@
+// The circuit breaker of a class of Durable Objects that all fail. test/mail/breakers.edge.test.ts
+// tests single objects.
+
+import { describe, expect, it, vi } from 'vitest'
+import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
+import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { Figures } from '../../support/edge/metrics.ts'
+import { ask } from '../../support/edge/request.ts'
+import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import { offerOf } from '../../support/passes.ts'
+
+async function joinRefusal(room: string) {
+  const join = joinOf()
+  const socket = RoomSocket.of(await upgrade(`/v1/rooms/${room}`, await offerOf(join)), join)
+  return { code: (await refusedFor(socket)).code, frames: socket.frames }
+}
+
+describe('circuit breaker of a class', () => {
+  it('circuit breaker: refuses joins while a class of objects fails, but the health route still calls it', async () => {
+    const failing = vi.spyOn(SignalingRoom.prototype, 'fetch').mockImplementation(() => {
+      throw new Error('no room')
+    })
+    const codes: string[] = []
+    for (let i = 0; i < CLASS_CALLS_MIN; i++) codes.push((await joinRefusal(`r${i}`)).code)
+    expect(new Set(codes)).toEqual(new Set(['internal']))
+    const { code, frames } = await joinRefusal('busy')
+    failing.mockRestore()
+    expect(code).toBe('edge-busy')
+    expect(frames.find(({ kind }) => kind === 'refusal')).toMatchObject({ retryAfterMs: expect.any(Number) })
+    const figures = await Figures.read()
+    expect(figures.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
+    expect(figures.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
+      1,
+    )
+    expect((await ask('/health')).status).toBe(200)
+    const joins = async () => (await RoomSocket.join('again')).welcomed()
+    await vi.waitFor(joins, { timeout: 20_000, interval: 200 })
+  })
+})

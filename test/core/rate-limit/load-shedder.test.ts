@@ -1,0 +1,118 @@
+// When an isolate is overloaded, for how long, and what each address and peer may still request.
+// Also the extra difficulty of the proof of work for an address with many requests.
+
+import { describe, expect, it } from 'vitest'
+import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
+import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import {
+  IN_FLIGHT_MS_MAX,
+  LoadShedder,
+  OVERLOAD_ADDRESS_BURST,
+  OVERLOAD_HOLD_MS,
+  OVERLOAD_PEER_BURST,
+} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+
+const AT = 1_000_000
+
+it('overload: begins above the limit for one second, and lasts some seconds longer', () => {
+  const shedder = new LoadShedder()
+  const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
+  expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(Array(6).fill(false))
+  expect(asked(AT + 1_999)).toBe(true)
+  expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS - 1)).toBe(true)
+  expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS)).toBe(false)
+})
+
+it('overload: lasts as long as the flood', () => {
+  const shedder = new LoadShedder()
+  for (let ms = 0; ms < 60_000; ms += 100) shedder.countArrival(5, AT + ms)
+  expect(shedder.countArrival(5, AT + 60_000 + OVERLOAD_HOLD_MS - 1_000)).toBe(true)
+})
+
+it('overload: never begins if the limit is off', () => {
+  const shedder = new LoadShedder()
+  for (let n = 0; n < 1_000; n++) expect(shedder.countArrival(0, AT)).toBe(false)
+})
+
+it('overloaded isolate: allows each address the requests of one page load, and more over time', () => {
+  const shedder = new LoadShedder()
+  const waits = () => Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
+  expect(waits()).toEqual(Array(OVERLOAD_ADDRESS_BURST).fill(0))
+  const waitMs = shedder.addressWaitMs('one', AT)
+  expect(waitMs).toBeGreaterThan(0)
+  expect(shedder.addressWaitMs('other', AT)).toBe(0)
+  expect(shedder.addressWaitMs('one', AT + waitMs - 1)).toBeGreaterThan(0)
+  expect(shedder.addressWaitMs('one', AT + waitMs)).toBe(0)
+})
+
+it('overloaded isolate: limits each peer separately', () => {
+  const shedder = new LoadShedder()
+  for (let n = 0; n < OVERLOAD_PEER_BURST; n++) expect(shedder.peerWaitMs('peer', AT)).toBe(0)
+  expect(shedder.peerWaitMs('peer', AT)).toBeGreaterThan(0)
+  expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
+})
+
+it('proof of work: costs one more bit for each eighth of the burst above a quarter, up to four', () => {
+  const shares = [0, 0.25, 0.26, 0.375, 0.38, 0.625, 0.75, 1]
+  expect(shares.map(extraWorkBits)).toEqual([0, 0, 1, 1, 2, 3, 4, 4])
+})
+
+describe('load shedding', () => {
+  it('load shedder: refuses no request at low load', () => {
+    const shedder = new LoadShedder()
+    for (let i = 0; i < 100; i++)
+      for (const priority of PRIORITIES) expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
+  })
+
+  it('load shedder: refuses low priorities first and most, and critical requests never', () => {
+    const shedder = new LoadShedder()
+    const shed = { critical: 0, high: 0, normal: 0, low: 0 }
+    for (let i = 0; i < 750; i++)
+      for (const priority of PRIORITIES) if (shedder.enter(priority, false, 0, 750) > 0) shed[priority]++
+    const { critical, high, normal, low } = shed
+    expect(critical).toBe(0)
+    expect(low).toBeGreaterThan(normal)
+    expect(normal).toBeGreaterThan(high)
+    expect(high).toBeGreaterThan(0)
+    expect([shedder.inFlight('critical'), shedder.inFlight('high')]).toEqual([750, 250])
+  })
+
+  it('load shedder: limits a priority to its share only while the total load is above its threshold', () => {
+    const shedder = new LoadShedder()
+    const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, false, 0, 100) === 0
+    for (let i = 0; i < 42; i++) enters('critical')
+    expect(Array.from({ length: 9 }, () => enters('low'))).toEqual([...Array(8).fill(true), false])
+    shedder.leave('critical')
+    expect([enters('low'), enters('low')]).toEqual([true, false])
+  })
+
+  it('load shedder: forgets a request that has not ended after IN_FLIGHT_MS_MAX', () => {
+    const shedder = new LoadShedder()
+    const enters = (nowMs: number) => shedder.enter('low', false, nowMs, 1) === 0
+    expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([true, false, true])
+    shedder.leave('low')
+    expect(shedder.inFlight('low')).toBe(0)
+  })
+
+  it('load shedder: admits one request of each priority even at the lowest limit', () => {
+    const shedder = new LoadShedder()
+    expect([1, 2].map(() => shedder.enter('low', true, 0, 1) === 0)).toEqual([true, false])
+  })
+
+  it('load shedder: limits each priority to its share while a dependency is slow', () => {
+    const shedder = new LoadShedder()
+    const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, true, 0, 75) === 0
+    for (const [priority, share] of [
+      ['normal', 10],
+      ['low', 5],
+    ] as const) {
+      for (let i = 0; i < share; i++) expect(enters(priority)).toBe(true)
+      expect(enters(priority)).toBe(false)
+      shedder.leave(priority)
+      expect(enters(priority)).toBe(true)
+    }
+    for (let i = 0; i < 40; i++) expect(enters('high')).toBe(true)
+    expect(shedder.enter('low', true, 0, 75)).toEqual(5_000)
+    expect(shedder.enter('low', false, 0, 150)).toEqual(0)
+  })
+})

@@ -1,0 +1,256 @@
+// The rate limits and request filters of the Worker, and the count of refusals. The clock stands
+// still, so a slow machine earns no tokens.
+
+import { exports } from 'cloudflare:workers'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { GRANT_HEADER, JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { encode } from '../../../protocol/core/wire/codec.ts'
+import { counters } from '../../../workers/core/metrics/counters.ts'
+import { addressOf } from '../../../workers/core/middleware/client-address.ts'
+import { newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { passFor } from '../../support/passes.ts'
+import { ask, codes, enters, newAddress, newJoin } from '../admission/gate-requests.edge.ts'
+import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
+
+const ONE = { RATE_ADDRESS_PER_SECOND: 1 }
+/** Each test begins a minute after the previous one, so that all limits are fresh. */
+let beginsAtMs = Date.now()
+beforeEach(() => {
+  beginsAtMs += 60_000
+  vi.spyOn(Date, 'now').mockReturnValue(beginsAtMs)
+})
+afterEach(() => vi.restoreAllMocks())
+
+describe('address', () => {
+  it('address: can spend half of its burst on reads, and all of it on critical requests', () =>
+    deployedWith(ONE, async () => {
+      const from = newAddress()
+      const reads = () => ask('/v1/bootstrap', { from })
+      expect(await codes(reads, 6)).toEqual([...Array(5).fill(undefined), 'rate-limited'])
+      const refused = await reads()
+      expect([refused.status, refused.headers.get('Retry-After')]).toEqual([429, '1'])
+      expect(refused.error.retryAfterMs).toBe(1_000)
+      const critical = () => ask('/metrics', { from })
+      expect(await codes(critical, 6)).toEqual([...Array(5).fill('admin-off'), 'rate-limited'])
+      expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+      expect(await codes(() => ask('/v1/bootstrap'), 12)).toEqual(Array(12).fill(undefined))
+      vi.mocked(Date.now).mockReturnValue(Date.now() + 6_000)
+      expect((await reads()).status).toBe(200)
+    }))
+
+  it('IPv6 address: is counted by its first 64 bits', () =>
+    deployedWith(ONE, async () => {
+      await codes(() => ask('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
+      expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe('rate-limited')
+      expect((await ask('/v1/bootstrap', { from: '2001:db8:1:3::1' })).status).toBe(200)
+    }))
+
+  it.each([
+    ['192.0.2.1', '192.0.2.1'],
+    ['2001:db8:0:1::7', '2001:db8:0:1::/64'],
+    ['2001:db8::7', '2001:db8:0:0::/64'],
+    ['::7', '0:0:0:0::/64'],
+    ['2001:DB8:00a:0b00:1:2:3:4', '2001:db8:a:b00::/64'],
+    ['::ffff:192.0.2.9', '192.0.2.9'],
+    ['127.0.0.1', undefined],
+    ['::1', undefined],
+    ['', undefined],
+  ])('address %s: counts as %s', (address, counted) => {
+    expect(
+      addressOf(new Request('https://edge.example', { headers: { 'CF-Connecting-IP': address } }) as never),
+    ).toBe(counted)
+  })
+
+  it('unknown address: is limited if RATE_LIMIT_LOCAL is on', () =>
+    deployedWith({ ...ONE, RATE_LIMIT_LOCAL: 'on' }, async () => {
+      expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
+    }))
+
+  it('address: has no limit if RATE_ADDRESS_PER_SECOND is 0', () =>
+    deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
+      const from = newAddress()
+      expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(Array(20).fill(undefined))
+    }))
+
+  it('address: with many requests must do a harder proof of work', () =>
+    deployedWith(
+      { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 },
+      async () => {
+        const from = newAddress()
+        const difficulties: number[] = []
+        for (let n = 0; n < 10; n++) {
+          const { text } = await ask('/v1/bootstrap?network=harder', { from })
+          difficulties.push((JSON.parse(text) as { difficulty: number }).difficulty)
+        }
+        expect(difficulties).toEqual([10, 10, 10, 10, 10, 11, 11, 12, 12, 12])
+        const other = JSON.parse((await ask('/v1/bootstrap?network=harder', { from: newAddress() })).text)
+        expect(other.difficulty).toBe(10)
+      },
+    ))
+
+  it('address: over SOCKETS_PER_ADDRESS_MAX gets edge-busy, with the time to wait', () =>
+    deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
+      const from = { 'CF-Connecting-IP': newAddress() }
+      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // These open no sockets.
+      for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
+      const third = await enters('many-2', from)
+      expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
+      expect((await third.closing()).reason).toBe('edge-busy')
+    }))
+
+  it('address: can open any number of sockets if SOCKETS_PER_ADDRESS_MAX is 0', () =>
+    deployedWith({ SOCKETS_PER_ADDRESS_MAX: 0 }, async () => {
+      const from = { 'CF-Connecting-IP': newAddress() }
+      await (await enters('unlimited', from)).welcomed()
+    }))
+
+  it('address: is also limited by the room', () =>
+    deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
+      const comes = async (address: string) => {
+        const join = newJoin()
+        const headers = {
+          Upgrade: 'websocket',
+          [JOIN_HEADER]: toBase64url(encode(join)),
+          [GRANT_HEADER]: toBase64url(new Uint8Array(10)),
+        }
+        const url = new URL('https://edge.example/')
+        setSocketCaller(url, { address })
+        const response = await roomObject('crowd').fetch(url, { headers } as never)
+        return RoomSocket.of(response as never, join)
+      }
+      const [first] = [await comes('a'), await comes('a')]
+      await first?.welcomed()
+      expect((await refusedFor(await comes('a'))).code).toBe('edge-busy')
+      await (await comes('b')).welcomed()
+      first?.close()
+      await first?.closing()
+      await expect
+        .poll(async () => {
+          const socket = await comes('a')
+          return Promise.race([
+            socket.next('welcome').then(() => 'in'),
+            socket.next('refusal').then(({ code }) => code),
+          ])
+        })
+        .toBe('in')
+    }))
+
+  it('address: over its rate limit gets rate-limited on sockets', () =>
+    deployedWith(ONE, async () => {
+      const from = newAddress()
+      await codes(() => ask('/metrics', { from }), 10)
+      const socket = await enters('refused', { 'CF-Connecting-IP': from })
+      expect(await socket.next('refusal')).toMatchObject({ code: 'rate-limited', retryAfterMs: 2_000 })
+    }))
+})
+
+describe('network and peer', () => {
+  it('network: has its own limit, so a busy one does not delay others', () =>
+    deployedWith(
+      { RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
+      async () => {
+        const reads = () => ask('/v1/bootstrap?network=crowded')
+        expect((await codes(reads, 6)).at(-1)).toBe('rate-limited')
+        expect((await ask('/v1/bootstrap?network=quiet')).status).toBe(200)
+        expect((await ask('/v1/bootstrap?network=%20')).code).toBe('bad-name')
+      },
+    ))
+
+  it('peer: has its own limit, at any address', () =>
+    deployedWith(
+      { RATE_PEER_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
+      async () => {
+        const asks = async (peer: Uint8Array) => {
+          const headers = { Authorization: `Bearer ${await passFor(peer)}` }
+          return (await ask('/v1/turn', { headers })).status
+        }
+        const [mallory, alice] = [newPeer(), newPeer()]
+        const statuses: number[] = []
+        for (let n = 0; n < 9; n++) statuses.push(await asks(mallory))
+        expect(statuses).toEqual([...Array(7).fill(200), 429, 429])
+        expect(await asks(alice)).toBe(200)
+      },
+    ))
+})
+
+describe('Cloudflare’s rate limiter', () => {
+  it('Cloudflare’s rate limiter: is asked first if there is one, except for critical requests', () =>
+    deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
+      const from = newAddress()
+      const got = await codes(() => ask('/v1/bootstrap', { from }), 52)
+      expect(got.filter((code) => code === 'rate-limited').length).toBeGreaterThan(0)
+      expect((await ask('/health', { from })).status).toBe(200)
+      expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+    }))
+})
+
+describe('request filter', () => {
+  it('request filter: refuses an invalid or too large Content-Length without reading the body', async () => {
+    const put = (length: string) =>
+      ask('/v1/passes', { method: 'POST', headers: { 'Content-Length': length } })
+    expect((await put(`${REQUEST_BYTES_MAX + 1}`)).code).toBe('too-large')
+    expect((await put(`${REQUEST_BYTES_MAX}`)).code).not.toBe('too-large')
+    expect((await put('-5')).code).toBe('malformed')
+    expect((await ask('/health', { method: 'PATCH' })).code).toBe('method-not-allowed')
+  })
+
+  it('request filter: allows only pages of the origins in ORIGINS, and names the origin to browsers', () =>
+    deployedWith({ ORIGINS: 'https://app.example, https://other.example' }, async () => {
+      const page = (Origin: string) => ask('/v1/bootstrap', { headers: { Origin } })
+      const ours = await page('https://app.example')
+      expect([ours.status, ours.headers.get('Access-Control-Allow-Origin')]).toEqual([
+        200,
+        'https://app.example',
+      ])
+      // Caches must not serve this answer to other origins.
+      expect(ours.headers.get('Vary')).toContain('Origin')
+      const theirs = await page('https://evil.example')
+      expect([theirs.status, theirs.code]).toEqual([403, 'origin-denied'])
+      expect(theirs.headers.get('Access-Control-Allow-Origin')).toBeNull()
+      expect((await page('https://edge.example')).status).toBe(200)
+      expect((await ask('/v1/bootstrap')).status).toBe(200)
+      const socket = await enters('pages', { Origin: 'https://evil.example' })
+      expect((await refusedFor(socket)).code).toBe('forbidden')
+      await (await enters('pages', { Origin: 'https://app.example' })).welcomed()
+    }))
+
+  const from = (country?: string, asn?: number) => ask('/v1/bootstrap', { cf: { country, asn } })
+
+  it('request filter: allows or denies countries, and an allow-list refuses unknown ones', async () => {
+    await deployedWith({ COUNTRIES: 'DE,FR' }, async () => {
+      expect((await from('DE')).status).toBe(200)
+      expect((await from('US')).code).toBe('country-denied')
+      expect((await ask('/v1/bootstrap')).code).toBe('country-denied')
+      expect((await ask('/health')).status).toBe(200)
+    })
+    await deployedWith({ COUNTRIES: '!DE' }, async () => {
+      expect((await from('DE')).code).toBe('country-denied')
+      expect((await from('US')).status).toBe(200)
+      expect((await ask('/v1/bootstrap')).status).toBe(200)
+    })
+  })
+
+  it('request filter: allows or denies autonomous systems', () =>
+    deployedWith({ ASNS: '!64496,!64497' }, async () => {
+      expect((await from('DE', 64_496)).code).toBe('asn-denied')
+      expect((await from('DE', 64_498)).status).toBe(200)
+    }))
+})
+
+describe('refusal', () => {
+  it('refusals: are counted by code, over HTTP and on sockets', async () => {
+    const of = (code: string, over: string) =>
+      counters.refusals.values.get(`code="${code}",over="${over}"`) ?? 0
+    const all = () => [of('not-found', 'http'), of('bad-request', 'socket')]
+    const before = all()
+    await ask('/nothing')
+    const response = await exports.default.fetch('https://edge.example/v1/rooms/a%0Ab', {
+      headers: { Upgrade: 'websocket' },
+    })
+    await refusedFor(RoomSocket.of(response))
+    expect(all()).toEqual(before.map((count) => count + 1))
+  })
+})

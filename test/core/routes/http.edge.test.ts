@@ -1,0 +1,190 @@
+// The HTTP interface of the edge: its routes, and the common format of its errors.
+
+import { describe, expect, it } from 'vitest'
+import { VERSION } from '../../../protocol/core/base/version.ts'
+import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import { withCore } from '../../../workers/core/index.ts'
+import * as features from '../../../workers/features.ts'
+import { ADMIN, administered } from '../../support/edge/admin.ts'
+import { fetchDescribed } from '../../support/edge/openapi-response.ts'
+import { deployedWith } from '../signaling-room/rooms.edge.ts'
+
+const ask = async (path: string, init?: RequestInit) => {
+  const response = await fetchDescribed(`https://edge.example${path}`, init)
+  const text = await response.text()
+  return {
+    status: response.status,
+    headers: response.headers,
+    body: text === '' ? undefined : JSON.parse(text),
+  }
+}
+
+const CLASSES = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
+
+describe('GET /health', () => {
+  it('GET /health: gives an anonymous caller the status alone', async () => {
+    expect((await ask('/health')).body).toEqual({
+      status: 'ok',
+      version: VERSION,
+      uptimeMs: expect.any(Number),
+    })
+  })
+
+  it('GET /health: reaches an object of each class for an administrator', async () => {
+    const { status, headers, body } = await administered(() => ask('/health', { headers: ADMIN }))
+    expect(status).toBe(200)
+    expect(body).toEqual({
+      status: 'ok',
+      version: VERSION,
+      uptimeMs: expect.any(Number),
+      budget: {
+        rowsToday: expect.any(Number),
+        bytesToday: expect.any(Number),
+        storedBytes: expect.any(Number),
+      },
+      objects: Object.fromEntries(CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }])),
+    })
+    expect(headers.get('Cache-Control')).toBe('no-store')
+  })
+})
+
+describe('GET /v1/bootstrap', () => {
+  it('GET /v1/bootstrap: has everything that a client needs before its first socket', async () => {
+    const { status, headers, body } = await ask('/v1/bootstrap')
+    expect(status).toBe(200)
+    // Features add fields of their own.
+    expect(body).toMatchObject({
+      version: { software: VERSION, wire: WIRE_VERSION },
+      network: 'default',
+      iceServers: [{ urls: 'stun:stun.cloudflare.com:3478' }],
+      relays: [{ url: 'https://edge.example' }],
+      challenge: expect.stringMatching(/^[\w-]{43}$/),
+      difficulty: 0,
+      limits: {
+        messageBytesMax: 65_535,
+        metadataBytesMax: 1_024,
+        roomPeersMax: 1_000,
+        presenceTimeoutMs: 30_000,
+        tokensPerSecond: 100,
+        tokensBurst: 200,
+        bytesPerSecond: 4_194_304,
+        bytesBurst: 8_388_608,
+      },
+    })
+    expect(headers.get('Cache-Control')).toBe('no-store')
+  })
+
+  it('GET /v1/bootstrap: names the requested network, and refuses invalid names', async () => {
+    expect((await ask('/v1/bootstrap?network=my-app')).body.network).toBe('my-app')
+    for (const wrong of ['', 'a%2Fb', '-a', 'a'.repeat(129)]) {
+      const { status, body } = await ask(`/v1/bootstrap?network=${wrong}`)
+      expect([status, body.error.code]).toEqual([400, 'bad-name'])
+    }
+  })
+
+  it('GET /v1/bootstrap: lists the ICE servers of the deployment, or a public STUN server', async () => {
+    const servers = [{ urls: ['stun:stun.example:3478', 'stuns:stun.example'] }]
+    await deployedWith({ ICE_SERVERS: JSON.stringify(servers) }, async () => {
+      expect((await ask('/v1/bootstrap')).body.iceServers).toEqual(servers)
+    })
+    await deployedWith({ ICE_SERVERS: '[]' }, async () => {
+      expect((await ask('/v1/bootstrap')).body.iceServers).toEqual([])
+    })
+    await deployedWith({ ICE_SERVERS: '' }, async () => {
+      const [server] = (await ask('/v1/bootstrap')).body.iceServers
+      expect(server.urls).toMatch(/^stun:/)
+    })
+  })
+
+  it.each([
+    ['stun:stun.example', 'ICE_SERVERS is not JSON'],
+    ['{}', 'ICE_SERVERS must be a list'],
+    ['[{"url":"stun:stun.example"}]', 'ICE_SERVERS must be a list'],
+    ['[{"urls":"https://stun.example"}]', 'ICE_SERVERS must be a list'],
+    ['[{"urls":[]}]', 'ICE_SERVERS must be a list'],
+    ['[{"urls":"stun:a","credential":5}]', 'ICE_SERVERS must be a list'],
+  ])('GET /v1/bootstrap: explains the problem of ICE_SERVERS = %s', async (ICE_SERVERS, problem) => {
+    await deployedWith({ ICE_SERVERS }, async () => {
+      const { status, body } = await ask('/v1/bootstrap')
+      expect([status, body.error.code]).toEqual([500, 'misconfigured'])
+      expect(body.error.message).toContain(problem)
+    })
+  })
+
+  it.each([
+    ['ROOM_PEERS_MAX', '0'],
+    ['ROOM_PEERS_MAX', '30001'],
+    ['PRESENCE_TIMEOUT_MS', 'soon'],
+    ['ROOM_TOKENS_PER_SECOND', '1.5'],
+    ['ROOM_BYTES_PER_SECOND', '-1'],
+  ])('GET /v1/bootstrap: refuses %s = %s as misconfigured', async (name, value) => {
+    await deployedWith({ [name]: value }, async () => {
+      const { status, body } = await ask('/v1/bootstrap')
+      expect([status, body.error.code]).toEqual([500, 'misconfigured'])
+      expect(body.error.message).toContain(name)
+    })
+  })
+})
+
+describe('refusal', () => {
+  it.each([
+    ['GET', '/nothing', 404, 'not-found'],
+    ['GET', '/v1/rooms', 404, 'not-found'],
+    ['GET', '/v1/rooms/a/b', 404, 'not-found'],
+    ['POST', '/health', 405, 'method-not-allowed'],
+    ['DELETE', '/v1/bootstrap', 405, 'method-not-allowed'],
+    ['PUT', '/v1/rooms/a', 405, 'method-not-allowed'],
+    ['GET', '/v1/rooms/a', 426, 'upgrade-required'],
+    ['GET', '/v1/rooms/a%0Ab', 400, 'bad-name'],
+    ['GET', '/v1/rooms/a?network=%20', 400, 'bad-name'],
+  ])('%s %s: is refused with %i %s, in the common error format', async (method, path, wanted, code) => {
+    const { status, headers, body } = await ask(path, { method })
+    expect(status).toBe(wanted)
+    expect(body).toEqual({ error: { code, message: expect.any(String) } })
+    expect(headers.get('Content-Type')).toMatch('application/json')
+    if (wanted === 405) expect(headers.get('Allow')).toBe('GET, HEAD, OPTIONS')
+    if (wanted === 426) expect(headers.get('Upgrade')).toBe('websocket')
+  })
+})
+
+describe('all responses', () => {
+  it.each(['/health', '/v1/bootstrap', '/nothing', '/v1/rooms/a'])(
+    'response of %s: can be read from any origin, and cannot be shown in a frame',
+    async (path) => {
+      const { headers } = await ask(path, { headers: { Origin: 'https://app.example' } })
+      expect(headers.get('Access-Control-Allow-Origin')).toBe('*')
+      expect(headers.get('Content-Security-Policy')).toBe("default-src 'none'; frame-ancestors 'none'")
+      expect(headers.get('X-Content-Type-Options')).toBe('nosniff')
+      expect(headers.get('X-Frame-Options')).toBe('DENY')
+      expect(headers.get('Referrer-Policy')).toBe('no-referrer')
+      expect(headers.get('Cross-Origin-Resource-Policy')).toBe('cross-origin')
+      // The edge often shares its host with a site, whose policy this header would replace.
+      expect(headers.get('Strict-Transport-Security')).toBeNull()
+    },
+  )
+
+  it('response: has a request id, which is the client’s if it sent a valid one', async () => {
+    const first = (await ask('/health')).headers.get('X-Request-Id')
+    const second = (await ask('/health')).headers.get('X-Request-Id')
+    expect(first).toMatch(/^[\w-]{8,}$/)
+    expect(second).not.toBe(first)
+    const own = await ask('/nothing', { headers: { 'X-Request-Id': 'my-request-1' } })
+    expect(own.headers.get('X-Request-Id')).toBe('my-request-1')
+    const wrong = await ask('/nothing', { headers: { 'X-Request-Id': 'x y"<script>' } })
+    expect(wrong.headers.get('X-Request-Id')).toMatch(/^[\w-]{8,}$/)
+  })
+
+  it('response to a preflight: lists the headers and methods that pages can use', async () => {
+    const asked = {
+      Origin: 'https://app.example',
+      'Access-Control-Request-Method': 'GET',
+      'Access-Control-Request-Headers': 'authorization',
+    }
+    const { status, headers } = await ask('/v1/bootstrap', { method: 'OPTIONS', headers: asked })
+    expect(status).toBe(204)
+    expect(headers.get('Access-Control-Allow-Origin')).toBe('*')
+    expect(headers.get('Access-Control-Allow-Methods')).toContain('GET')
+    expect(headers.get('Access-Control-Allow-Headers')).toMatch(/authorization/i)
+    expect(headers.get('Access-Control-Max-Age')).toBe('86400')
+  })
+})

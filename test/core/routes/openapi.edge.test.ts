@@ -1,0 +1,58 @@
+// GET /openapi.json, and the check that compares each response of the edge with it.
+
+import { exports } from 'cloudflare:workers'
+import { describe, expect, it } from 'vitest'
+import { withCore } from '../../../workers/core/index.ts'
+import { openApiDocument } from '../../../workers/core/openapi.ts'
+import * as features from '../../../workers/features.ts'
+import { expectDescribed, fetchDescribed } from '../../support/edge/openapi-response.ts'
+
+describe('GET /openapi.json', () => {
+  it('GET /openapi.json: returns the generated document', async () => {
+    const answer = await fetchDescribed('https://edge.example/openapi.json')
+    expect(answer.headers.get('Content-Type')).toBe('application/json')
+    expect(await answer.json()).toEqual(openApiDocument(withCore(features)))
+    const again = await exports.default.fetch('https://edge.example/openapi.json')
+    expect(again.status).toBe(200)
+  })
+})
+
+describe('response that differs from its description', () => {
+  const answer =
+    (body: unknown, status = 200, type = 'application/json') =>
+    () => {
+      const text = JSON.stringify(body)
+      expectDescribed(
+        'GET',
+        '/health',
+        new Response(text, { status, headers: { 'Content-Type': type } }),
+        text,
+      )
+    }
+  const probe = { ok: true, latencyMs: 1 }
+  const classes = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
+  const objects = Object.fromEntries(classes.map((name) => [name, probe]))
+  const health = { status: 'ok', version: '1', uptimeMs: 1, objects }
+  const refusal = (code: string) => ({ error: { code, message: 'no' } })
+
+  it.each([
+    ['a field that is missing', answer({ ...health, version: undefined })],
+    ['a field nobody described', answer({ ...health, more: 1 })],
+    ['a field of another kind', answer({ ...health, uptimeMs: '1' })],
+    [
+      'a field deep within',
+      answer({ ...health, objects: { ...objects, SignalingRoom: { ok: false, latencyMs: 1 } } }),
+    ],
+    ['a status nobody described', answer(health, 202)],
+    ['a type nobody described', answer(health, 200, 'text/html')],
+    ['a refusal that is none of this route’s', answer(refusal('spent'), 503)],
+  ])('OpenAPI check: detects %s', (_, check) => {
+    expect(check).toThrow('GET /health')
+  })
+
+  it('response check: accepts correct responses', () => {
+    expect(answer(health)).not.toThrow()
+    expect(answer(health, 503)).not.toThrow()
+    expect(answer(refusal('overloaded'), 503)).not.toThrow()
+  })
+})

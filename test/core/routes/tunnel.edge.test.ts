@@ -1,0 +1,128 @@
+// The routes of tunnels, with clients that misbehave.
+
+import { expect, it } from 'vitest'
+import {
+  decodeEvent,
+  encodeEvent,
+  LineSplitter,
+  type TunnelEvent,
+} from '../../../protocol/core/edge/tunnel/events.ts'
+import {
+  TUNNEL_EVENT_LENGTH_MAX,
+  TUNNEL_POST_LENGTH_MAX,
+  TUNNELS_HELD_MAX,
+} from '../../../protocol/core/edge/tunnel/limits.ts'
+import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
+import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
+import { fetchDescribed } from '../../support/edge/openapi-response.ts'
+import { ask, ORIGIN } from '../../support/edge/request.ts'
+import { joinOf } from '../../support/edge/socket.ts'
+import { offerOf } from '../../support/passes.ts'
+import { deployedWith } from '../signaling-room/rooms.edge.ts'
+
+/** Returns a function that reads up to the next event with this field. It returns undefined at the end. */
+function readerOf(stream: ReadableStream | null) {
+  const reader = (stream as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
+  const splitter = new LineSplitter()
+  const lines: string[] = []
+  return async (wanted: (event: TunnelEvent) => boolean) => {
+    for (;;) {
+      while (lines.length > 0) {
+        const event = decodeEvent((lines.shift() as string).slice('data: '.length))
+        if (event !== undefined && wanted(event)) return event
+      }
+      const { value, done } = await reader.read()
+      if (done) return undefined
+      lines.push(...splitter.push(value))
+    }
+  }
+}
+
+async function open(room: string, subprotocols?: readonly string[], headers = {}) {
+  const body = JSON.stringify({
+    path: `v1/rooms/${room}`,
+    subprotocols: subprotocols ?? (await offerOf(joinOf())),
+  })
+  return readerOf((await fetchDescribed(`${ORIGIN}/v1/tunnels`, { method: 'POST', body, headers })).body)
+}
+
+async function join(room: string) {
+  const next = await open(room)
+  const { key } = (await next((event) => 'key' in event)) as { key: string }
+  return { next, key }
+}
+
+const post = async (key: string, body: string) =>
+  (await ask('/v1/tunnels/events', { method: 'POST', body, headers: { Authorization: `Bearer ${key}` } }))
+    .status
+const isClose = (event: TunnelEvent) => 'code' in event
+
+it('tunnel: an event may continue in the next request', async () => {
+  const { next, key } = await join('split')
+  const ping = encodeEvent({ message: KEEP_ALIVE_PING })
+  expect([await post(key, ping.slice(0, 5)), await post(key, ping.slice(5))]).toEqual([204, 204])
+  expect(await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG)).toBeDefined()
+})
+
+it('tunnel: many pings in one request get one answer', async () => {
+  const { next, key } = await join('pings')
+  const isPong = (event: TunnelEvent) => 'message' in event && event.message === KEEP_ALIVE_PONG
+  await post(key, encodeEvent({ message: KEEP_ALIVE_PING }).repeat(1_000))
+  await next(isPong)
+  await post(key, encodeEvent({ code: 1000, reason: '' }))
+  expect(await next(isPong)).toBe(undefined)
+})
+
+it('tunnel: needs a pass like a WebSocket, and a refused one gets no key', async () => {
+  const next = await open('refused', ['other'])
+  expect(await next((event) => !('message' in event))).toMatchObject({ reason: 'version-mismatch' })
+})
+
+it('tunnel: counts against the limit of sockets from one address', async () => {
+  await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
+    const headers = { 'CF-Connecting-IP': '203.0.113.77' }
+    await open('crowded', undefined, headers)
+    expect(await (await open('crowded', undefined, headers))(isClose)).toMatchObject({ reason: 'edge-busy' })
+  })
+})
+
+it.each([
+  'no json',
+  '{"path":"v1/rooms/a"}',
+  '{"path":"v1/../compat/y-webrtc","subprotocols":[]}',
+  '{"path":"v1/bootstrap","subprotocols":[]}',
+  '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
+])('tunnel: %s is malformed', async (body) => {
+  expect((await ask('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
+})
+
+it('tunnel: refuses a forged key', async () => {
+  const { key } = await join('forged')
+  const forged = ['', key.slice(0, 36), `${key.slice(0, 37)}${'A'.repeat(43)}`]
+  for (const each of forged) expect(await post(each, '\n')).toBe(410)
+})
+
+it('tunnel: closes after a malformed event, and after an endless one', async () => {
+  const [malformed, endless] = [await join('hostile'), await join('hostile')]
+  await post(malformed.key, '{"bytes":"!"}\n')
+  expect(await malformed.next(isClose)).toMatchObject({ code: 1006 })
+  await expect.poll(() => post(malformed.key, '\n')).toBe(410)
+  for (let sent = 0; sent <= TUNNEL_EVENT_LENGTH_MAX; sent += TUNNEL_POST_LENGTH_MAX)
+    await post(endless.key, 'x'.repeat(TUNNEL_POST_LENGTH_MAX))
+  expect(await endless.next(isClose)).toMatchObject({ code: 1006 })
+})
+
+it('tunnel: a client that does not read is closed, and a client that reads is not', async () => {
+  const [slow, fast] = [new WebSocketPair(), new WebSocketPair()]
+  for (const pair of [slow, fast]) pair[1].accept()
+  new Tunnel(slow[0])
+  const next = readerOf(new Tunnel(fast[0]).events)
+  const closed = new Promise((resolve) => slow[1].addEventListener('close', resolve))
+  const message = 'x'.repeat(TUNNELS_HELD_MAX / 32)
+  for (let sent = 0; sent <= 32; sent++) {
+    slow[1].send(message)
+    fast[1].send('small')
+    expect(await next(() => true)).toEqual({ message: 'small' })
+  }
+  await closed
+})

@@ -1,0 +1,80 @@
+// What an edge refuses unless its settings ask for it: networks other than `default`, and optional features.
+
+import { expect, it, onTestFinished } from 'vitest'
+import { withCore } from '../../../workers/core/index.ts'
+import { exportedFeatures } from '../../../workers/core/middleware/enabled.ts'
+import { OPTIONAL_FEATURES } from '../../../workers/core/optional-features.ts'
+import * as features from '../../../workers/features.ts'
+import { askWith } from '../signaling-room/rooms.edge.ts'
+
+const routes = withCore(features).flatMap(({ name, routes = {} }) =>
+  Object.keys(routes).map((at) => {
+    const [method = '', pattern = ''] = at.split(' ')
+    return { feature: name, at, method, path: pattern.replace(/:\w+/g, 'x') }
+  }),
+)
+
+async function errorOf(settings: object, path: string, method = 'GET') {
+  const response = await askWith(settings, `http://localhost${path}`, { method })
+  const body = (await response.json().catch(() => ({}))) as { error?: { code: string; message: string } }
+  return body.error
+}
+
+it('NETWORKS: every route refuses a network that is not listed, and names the line to add', async () => {
+  for (const { at, method, path } of routes)
+    expect(await errorOf({ NETWORKS: '' }, `${path}?network=invented`, method), at).toEqual({
+      code: 'network-denied',
+      message: expect.stringContaining('NETWORKS = "invented"'),
+    })
+})
+
+it('NETWORKS: serves `default`, the listed names, and names with a listed prefix', async () => {
+  const codeOf = async (network: string) =>
+    (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
+  for (const network of ['default', 'staging', 'team-1']) expect(await codeOf(network)).toBeUndefined()
+  for (const network of ['staging2', 'team', 'my-team-1'])
+    expect(await codeOf(network)).toBe('network-denied')
+})
+
+it('NETWORKS: checks each network of a request that names several', async () => {
+  const error = await errorOf({ NETWORKS: '' }, '/metrics?network=default&network=invented')
+  expect(error?.code).toBe('network-denied')
+})
+
+it('FEATURES: disables exactly the routes of the optional features that it does not list', async () => {
+  for (const { feature, at, method, path } of routes) {
+    // The unlisted network stops the request before its handler.
+    const ask = (FEATURES: string) => errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
+    const others = Object.keys(OPTIONAL_FEATURES).filter((name) => name !== feature)
+    const error = await ask(others.join())
+    if (feature in OPTIONAL_FEATURES) {
+      expect(error?.message, at).toContain(`FEATURES = "${feature}"`)
+      expect((await ask(feature))?.code, at).toBe('network-denied')
+    } else expect((await ask(''))?.code, at).toBe('network-denied')
+  }
+})
+
+it('FEATURES: a misspelt name is a configuration error', async () => {
+  expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
+})
+
+it('own Worker: names the configuration entries that an exported feature still needs', async () => {
+  exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
+  onTestFinished(() => void delete exportedFeatures.extra)
+  expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({
+    code: 'misconfigured',
+    message: expect.stringContaining('{ "name": "EXTRAS", "class_name": "Extra" }'),
+  })
+})
+
+it('NETWORK_VIEW: an open local edge shows its peers to local pages, but not to pages from the internet', async () => {
+  const statusOf = async (edge: string, Origin: string) => {
+    const settings = { NETWORK_VIEW: 'open', ADMIN_TOKEN: 'A'.repeat(43), EDGE_ORIGINS: 'https://edge.org' }
+    return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status
+  }
+  expect(await statusOf('http://localhost:8787', 'http://localhost:5173')).toBe(200)
+  expect(await statusOf('http://localhost:8787', 'http://192.168.1.7:5173')).toBe(200)
+  expect(await statusOf('http://localhost:8787', 'https://stranger.org')).toBe(401)
+  expect(await statusOf('http://localhost:8787', 'null')).toBe(401)
+  expect(await statusOf('https://edge.org', 'https://stranger.org')).toBe(200)
+})

@@ -1,0 +1,74 @@
+// An edge with an invalid setting refuses each request, names the setting, and never shows a
+// secret.
+
+import { exports } from 'cloudflare:workers'
+import { describe, expect, it } from 'vitest'
+import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
+import { RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { deployedWith } from '../signaling-room/rooms.edge.ts'
+
+async function ask(
+  path: string,
+  init?: RequestInit,
+): Promise<{ status: number; code: string; message: string }> {
+  const response = await exports.default.fetch(`https://edge.example${path}`, init as never)
+  const { error } = (await response.json()) as { error?: { code: string; message: string } }
+  return { status: response.status, code: error?.code ?? '', message: error?.message ?? '' }
+}
+
+const WRONG: Readonly<Record<string, string>> = {
+  AGREEMENT_PASSWORD_ROOMS: 'board\nlobby',
+  AGREEMENT_ROOMS: 'board\nlobby',
+  DHT_REGIONS: 'mars',
+  EDGES: '[{"url":"edge.example"}]',
+  ORIGINS: 'app.example',
+  COUNTRIES: 'DE,!FR',
+  ASNS: 'AS1',
+  NETWORKS: 'team/a',
+  NETWORK_VIEW: 'everybody',
+  RATE_LIMIT_LOCAL: 'yes',
+  ICE_SERVERS: '{}',
+  TURN_KEY_ID: 'my\nkey',
+  TOKEN_AUDIENCE: 'my app',
+}
+const WRONG_SECRETS = ['PASS_SECRET', 'PASS_SECRET_PREVIOUS', 'ADMIN_TOKEN', 'TOKEN_SECRET'] as const
+
+describe('edge with invalid settings', () => {
+  it.each(
+    Object.entries(SETTINGS)
+      .filter(([, { isSecret }]) => !isSecret)
+      .map(([name]) => name),
+  )('invalid setting %s: every response of the edge names it', async (name) => {
+    const value = WRONG[name] ?? 'much'
+    await deployedWith({ [name]: value }, async () => {
+      for (const path of ['/health', '/v1/bootstrap', '/nothing', '/v1/turn']) {
+        const { status, code, message } = await ask(path)
+        expect([status, code]).toEqual([500, 'misconfigured'])
+        expect(message).toMatch(new RegExp(`^${name} (must|is|names) `))
+      }
+    })
+  })
+
+  it.each(WRONG_SECRETS)('invalid secret %s: is named, without its value', async (name) => {
+    await deployedWith({ [name]: 'hunter2-is-too-short' }, async () => {
+      const { status, code, message } = await ask('/health')
+      expect([status, code]).toEqual([500, 'misconfigured'])
+      expect(message).toContain(name)
+      expect(message).not.toContain('hunter2')
+    })
+  })
+
+  it('invalid settings: sockets are refused with the reason', async () => {
+    await deployedWith({ NETWORK_VIEW: 'everybody' }, async () => {
+      const { code } = await refusedFor(await RoomSocket.join('a room of a wrong edge'))
+      expect(code).toBe('misconfigured')
+    })
+  })
+
+  it('corrected settings: the edge works again', async () => {
+    await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () =>
+      expect((await ask('/health')).status).toBe(500),
+    )
+    expect((await ask('/health')).status).toBe(200)
+  })
+})

@@ -1,0 +1,195 @@
+// Membership over time: reconnecting, several connections of one peer, all ways to close a socket,
+// and members that stop pinging.
+
+import { describe, expect, it } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { deployedWith } from './rooms.edge.ts'
+
+describe('reconnecting peer', () => {
+  it('reconnect: with the same session keeps the address, and the others notice nothing', async () => {
+    const alice = await RoomSocket.join('resume')
+    await alice.welcomed()
+    const before = await RoomSocket.join('resume', newPeer(), { metadata: utf8('bob') })
+    const { address } = await before.welcomed()
+    const { peer, secret } = before
+    const bob = await RoomSocket.join('resume', peer, { secret, metadata: utf8('bob') })
+    expect(await bob.welcomed()).toMatchObject({ address, resumed: true, roster: [{ peer: alice.peer }] })
+    expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
+    await allSettled([alice, bob])
+    expect(alice.frames.map(({ kind }) => kind)).toEqual(['welcome', 'roster', 'joined'])
+    alice.send({ kind: 'relay', address, payload: utf8('hello again') })
+    expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
+  })
+
+  it('reconnect: with new metadata only updates the metadata', async () => {
+    const alice = await RoomSocket.join('resume changed')
+    await alice.welcomed()
+    const before = await RoomSocket.join('resume changed', newPeer(), { metadata: utf8('old') })
+    const { address } = await before.welcomed()
+    const bob = await RoomSocket.join('resume changed', before.peer, {
+      secret: before.secret,
+      metadata: utf8('new'),
+    })
+    await bob.welcomed()
+    await allSettled([alice, bob])
+    expect(alice.frames.slice(3)).toEqual([{ kind: 'metadata', address, metadata: utf8('new') }])
+  })
+
+  it('reconnect: with another session adds a second member', async () => {
+    const alice = await RoomSocket.join('two tabs')
+    await alice.welcomed()
+    const first = await RoomSocket.join('two tabs')
+    const { address } = await first.welcomed()
+    const second = await RoomSocket.join('two tabs', first.peer)
+    const after = await second.welcomed()
+    expect(after).toMatchObject({ resumed: false, roster: [{ peer: alice.peer }, { peer: first.peer }] })
+    await allSettled([alice, first, second])
+    expect(alice.view.members.size).toBe(2)
+    for (const to of [address, after.address])
+      alice.send({ kind: 'relay', address: to, payload: utf8(`${to}`) })
+    expect((await first.next('relay')).payload).toEqual(utf8(`${address}`))
+    expect((await second.next('relay')).payload).toEqual(utf8(`${after.address}`))
+  })
+
+  it('reused slot: a new member does not receive frames for the previous one', async () => {
+    const alice = await RoomSocket.join('slots')
+    await alice.welcomed()
+    const bob = await RoomSocket.join('slots')
+    const { address } = await bob.welcomed()
+    bob.close()
+    await alice.next('left')
+    const carol = await RoomSocket.join('slots')
+    const after = await carol.welcomed()
+    expect(slotOf(after.address)).toBe(slotOf(address))
+    alice.send({ kind: 'relay', address, payload: utf8('for bob') })
+    expect(await alice.next('undeliverable')).toEqual({ kind: 'undeliverable', address, reason: 'gone' })
+    alice.send({ kind: 'relay', address: after.address, payload: utf8('for carol') })
+    expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
+  })
+
+  it('peer: can have 16 connections in a room', async () => {
+    const alice = await RoomSocket.join('crowd of one')
+    await alice.welcomed()
+    const peer = newPeer()
+    const tabs = await Promise.all(Array.from({ length: 20 }, () => RoomSocket.join('crowd of one', peer)))
+    const refused = await Promise.all(
+      tabs.map((tab) =>
+        tab.welcomed().then(
+          () => false,
+          () => true,
+        ),
+      ),
+    )
+    expect(refused.filter(Boolean).length).toBe(4)
+    expect(tabs[refused.indexOf(true)]?.closed).toMatchObject({ reason: 'room-full' })
+    await alice.settled()
+    expect(alice.view.members.size).toBe(16)
+  })
+
+  it('replaced socket: is closed as superseded, even while it sends', async () => {
+    const alice = await RoomSocket.join('late words')
+    await alice.welcomed()
+    const before = await RoomSocket.join('late words')
+    await before.welcomed()
+    const address = alice.view.address!
+    const joining = RoomSocket.join('late words', before.peer, { secret: before.secret })
+    for (let i = 0; i < 20; i++) before.send({ kind: 'relay', address, payload: utf8('late') })
+    const bob = await joining
+    await bob.welcomed()
+    expect(await before.closing()).toMatchObject({ reason: 'superseded' })
+    await allSettled([alice, bob])
+    expect(alice.view.members.size).toBe(1)
+  })
+})
+
+describe('connection of a peer', () => {
+  it('connection: another peer cannot take it over with the same session', async () => {
+    const [alice, bob] = [await RoomSocket.join('taken'), await RoomSocket.join('taken')]
+    await alice.welcomed()
+    const { address } = await bob.welcomed()
+    const mallory = newPeer()
+    for (const secret of [await bob.session, bob.secret]) {
+      const thief = await RoomSocket.join('taken', mallory, { secret })
+      expect(await thief.welcomed()).toMatchObject({ resumed: false })
+      expect(await thief.session).not.toEqual(await bob.session)
+    }
+    alice.send({ kind: 'relay', address, payload: utf8('for bob') })
+    expect((await bob.next('relay')).payload).toEqual(utf8('for bob'))
+    expect(bob.closed).toBeUndefined()
+  })
+
+  it('connection: cannot be taken over with a stolen pass and the data that members see', async () => {
+    const [alice, bob] = [await RoomSocket.join('stolen'), await RoomSocket.join('stolen')]
+    const { address } = await bob.welcomed()
+    await alice.welcomed()
+    const thief = await RoomSocket.join('stolen', bob.peer, { secret: await bob.session })
+    expect(await thief.welcomed()).toMatchObject({ resumed: false })
+    alice.send({ kind: 'relay', address, payload: utf8('for bob') })
+    expect((await bob.next('relay')).payload).toEqual(utf8('for bob'))
+    expect(bob.closed).toBeUndefined()
+  })
+})
+
+describe('socket that a client closes', () => {
+  it.each([
+    [undefined, undefined, 1000, ''],
+    [1000, 'done', 1000, 'done'],
+    [3000, '', 3000, ''],
+    [4999, 'my own reason', 4999, 'my own reason'],
+    [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
+  ])('room: echoes the close %s %s at once, and removes the member', async (code, reason, seen, said) => {
+    const room = `close ${code} ${reason?.length}`
+    const alice = await RoomSocket.join(room)
+    await alice.welcomed()
+    const bob = await RoomSocket.join(room)
+    const { address } = await bob.welcomed()
+    bob.close(code, reason)
+    expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
+    expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'closed' })
+  })
+})
+
+describe('member that stops pinging', () => {
+  // The shortest timeout that a deployment can set. The tests have to wait for it.
+  const PRESENCE_TIMEOUT_MS = 1_000
+
+  it('silent member: is removed at the first sweep after the timeout, and members that ping stay', async () => {
+    await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
+      const alice = await RoomSocket.join('vanish')
+      const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
+      expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
+      // The room last hears of Bob between these two times.
+      const beganAtMs = Date.now()
+      const bob = await RoomSocket.join('vanish')
+      const { address } = await bob.welcomed()
+      const welcomedAtMs = Date.now()
+      for (;;) {
+        const isOverdue = Date.now() - welcomedAtMs > PRESENCE_TIMEOUT_MS
+        alice.sendBytes('ping')
+        await alice.nextText()
+        alice.send({ kind: 'sweep' })
+        await alice.settled()
+        if (alice.frames.some(({ kind }) => kind === 'left')) break
+        expect(isOverdue).toBe(false)
+        await scheduler.wait(50)
+      }
+      expect(Date.now() - beganAtMs).toBeGreaterThanOrEqual(PRESENCE_TIMEOUT_MS)
+      expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
+      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'vanished' })
+      expect(alice.closed).toBeUndefined()
+    })
+  })
+
+  it('silent member: is not shown to members that join after the timeout', async () => {
+    await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
+      const ghost = await RoomSocket.join('ghost')
+      await ghost.welcomed()
+      await scheduler.wait(PRESENCE_TIMEOUT_MS + 50)
+      const alice = await RoomSocket.join('ghost')
+      expect((await alice.welcomed()).roster).toEqual([])
+      expect(await ghost.closing()).toMatchObject({ reason: 'vanished' })
+    })
+  })
+})

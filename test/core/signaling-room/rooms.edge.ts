@@ -1,0 +1,49 @@
+// Access to the Durable Objects of rooms, and to edges with other settings than in wrangler.toml.
+
+import { createExecutionContext } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { roomObjectName } from '../../../protocol/core/base/names.ts'
+import { type GivenSettings, settings as readSettings } from '../../../workers/core/settings/settings.ts'
+import edge from '../../../workers/index.ts'
+
+interface TestEnv {
+  readonly ROOMS: DurableObjectNamespace
+}
+const bindings = env as unknown as TestEnv & Record<string, unknown>
+const DEPLOYED = { ...env } as GivenSettings
+
+export function roomObject(room: string, network = 'default'): DurableObjectStub {
+  return bindings.ROOMS.getByName(roomObjectName(network, room))
+}
+
+/**
+ * Gives the deployment these settings while `run` runs. Durable Objects read them when they are
+ * created, and the Worker with each request. So each such test needs rooms of its own.
+ */
+export async function deployedWith<T>(
+  settings: Readonly<Record<string, unknown>>,
+  run: () => Promise<T>,
+): Promise<T> {
+  const before = Object.fromEntries(Object.keys(settings).map((name) => [name, bindings[name]]))
+  rebind(settings)
+  try {
+    return await run()
+  } finally {
+    rebind(before)
+  }
+}
+
+function rebind(values: Readonly<Record<string, unknown>>): void {
+  Object.assign(bindings, values)
+  // The Worker keeps the settings of the last environment that it saw. Reading another one clears them.
+  readSettings(DEPLOYED)
+}
+
+/** Sends a request to an edge with other bindings than in wrangler.toml. */
+export function askWith(others: object, url: string, init: object = {}): Promise<Response> {
+  const request = new Request(url, init)
+  return edge.fetch(request, { ...bindings, ...others } as never, createExecutionContext())
+}
+
+/** Limits that no conversation of a test reaches. */
+export const UNLIMITED = { ROOM_TOKENS_PER_SECOND: 1_000_000, ROOM_BYTES_PER_SECOND: 2 ** 30 }

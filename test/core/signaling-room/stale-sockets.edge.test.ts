@@ -1,0 +1,75 @@
+// What makes a room close sockets that an earlier deployment admitted. test/project/stale-sockets.client.test.ts covers all objects.
+
+import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
+import { expect, it } from 'vitest'
+import { Sockets } from '../../../durable-objects/core/sockets.ts'
+import { RECORD_VERSION } from '../../../protocol/core/room/server/member.ts'
+import { createEdge } from '../../../workers/core/edge.ts'
+import { RoomSocket } from '../../support/edge/socket.ts'
+import { deployedWith, roomObject } from './rooms.edge.ts'
+
+const NEW_SECRET = 'c-secret-of-no-deployment-used-in-tests-only'
+
+async function enter(room: string): Promise<RoomSocket> {
+  const member = await RoomSocket.join(room)
+  await member.welcomed()
+  return member
+}
+
+/** Lets two members hibernate in a room. Returns a function that wakes it by asking for a pass, and expects both to be closed. */
+async function sleepingRoom(room: string): Promise<() => Promise<void>> {
+  const members = [await enter(room), await enter(room)] as const
+  await evictDurableObject(roomObject(room))
+  return async () => {
+    members[0].send({ kind: 'passWanted' })
+    for (const member of members) {
+      expect((await member.closing()).reason).toBe('edge-changed')
+      expect(member.frames.map(({ kind }) => kind)).not.toContain('pass')
+    }
+  }
+}
+
+it.each([
+  ['PASS_SECRET', NEW_SECRET],
+  ['PASS_SECRET_PREVIOUS', NEW_SECRET],
+  ['TOKEN_JWKS_URL', 'https://app.example/keys'],
+  ['ADDRESSES', '!192.0.2.0/24'],
+  ['NETWORKS', 'other'],
+])('a room that wakes with another %s closes its sockets, and gives them no pass', async (name, value) => {
+  await deployedWith({ [name]: value }, await sleepingRoom(`changed ${name}`))
+})
+
+it('a room that wakes after an unrelated change keeps its sockets', async () => {
+  const member = await enter('unrelated')
+  await evictDurableObject(roomObject('unrelated'))
+  await deployedWith({ PROOF_OF_WORK_BITS: 5 }, async () => {
+    member.send({ kind: 'passWanted' })
+    await member.next('pass')
+  })
+})
+
+it('sockets whose attachments have another version are closed', async () => {
+  const member = await enter('version')
+  await runInDurableObject(roomObject('version'), (_, ctx) => {
+    expect(new Sockets(ctx, env as object, { version: RECORD_VERSION + 1 }).all.size).toBe(0)
+  })
+  expect((await member.closing()).reason).toBe('edge-changed')
+})
+
+it('a room that is still awake closes its sockets when the Worker admits a newcomer under other settings', async () => {
+  const old = [await enter('awake'), await enter('awake')]
+  const newcomer = await deployedWith({ ADDRESSES: '!192.0.2.0/24' }, () => enter('awake'))
+  for (const member of old) expect((await member.closing()).reason).toBe('edge-changed')
+  expect(
+    await runInDurableObject(roomObject('awake'), (room) => Reflect.get(room, 'probe').call(room)),
+  ).toMatchObject({ members: 1 })
+  expect(newcomer.closed).toBeUndefined()
+})
+
+// This test comes last, because an isolate never forgets that it has a hook.
+it('a room that wakes after an authorize hook was added closes its sockets', async () => {
+  const expectClosed = await sleepingRoom('hook')
+  createEdge([], () => ({}))
+  await expectClosed()
+})
