@@ -1,4 +1,4 @@
-// Requests of an administrator to an edge. They are repeated while the edge is busy or does not answer.
+// The HTTP client of the admin commands. It retries requests while the edge is busy or unreachable.
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,7 +8,7 @@ import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 const LOOPBACK = ['localhost', '127.0.0.1', '[::1]']
 const ANSWER_TIMEOUT_MS = 120_000
-/** Tries of a request that fails. Refusals by a rate limit do not count. */
+/** How many times a failing request is tried. Rate-limit responses do not count. */
 const TRIES_MAX = 5
 const RETRY_MS = 250
 
@@ -40,7 +40,7 @@ export class AdminApi {
     this.url = new URL(edge.replace(/\/*$/, '/'))
     if (this.url.protocol === 'http:' && !isLocal(this.url))
       throw new CommandError(
-        'The admin token must not travel without encryption.',
+        'The admin token must not be sent over an unencrypted connection.',
         'Use an address with https.',
       )
     const token = findAdminToken(this.url)
@@ -60,7 +60,7 @@ export class AdminApi {
   }
 }
 
-/** Resolves to the JSON of the answer. The request must be safe to repeat. */
+/** Sends a request with retries, and resolves to the JSON response. The request must be safe to repeat. */
 export async function withRetries<Answer>(edge: URL, send: () => Promise<Response>): Promise<Answer> {
   for (let failures = 0; ; ) {
     const response = await send().catch(() => undefined)

@@ -1,4 +1,4 @@
-// A failure of the command line, as its reader needs it.
+// An expected failure of a command. It is printed as a message and a hint, without a stack trace.
 
 export class CommandError extends Error {
   readonly hint: string

@@ -1,4 +1,4 @@
-// `npx waypost deploy`: the site, its functions, the edge and its dashboard on the developer's Cloudflare account.
+// `npx waypost deploy` publishes the site, its functions, the edge and the dashboard to the developer's Cloudflare account.
 
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { newSecret } from './dev-vars.ts'
 import type { Project } from './project.ts'
 import { readConfig, writeWorker } from './worker-config.ts'
 
-/** The figures are those of https://developers.cloudflare.com/durable-objects/platform/pricing/ in December 2026. */
+/** These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in December 2026. */
 const LIMITS = `
 What this can cost
   A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
@@ -107,7 +107,7 @@ function newAdminToken(commandToSet: string): string | undefined {
   return token
 }
 
-/** The secrets go up together with the code, so the edge never runs without them. */
+/** The secrets are uploaded together with the code, so the edge never runs without them. */
 function upload(
   project: Project,
   options: readonly string[],
@@ -125,7 +125,7 @@ function upload(
 
 function run(project: Project, args: readonly string[]): void {
   if (wrangler(project, args, 'inherit').status !== 0)
-    throw new CommandError('The deploy failed.', 'The lines above say why.')
+    throw new CommandError('The deploy failed.', 'See the output above for the cause.')
 }
 
 function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {

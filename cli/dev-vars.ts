@@ -1,5 +1,5 @@
-// The settings of a local edge that no deployment has. Its secrets are made once and kept, so that passes survive a restart.
-// They stand in .dev.vars, which wrangler reads too and git ignores.
+// Manages .dev.vars, which holds the settings and secrets of the local edge. wrangler reads the file too, and git ignores it. The secrets
+// are generated once, so that passes survive a restart.
 
 import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
@@ -18,7 +18,9 @@ const DEFAULTS: Readonly<Record<string, () => string>> = {
   REPORT_EVERY_MS: () => '5000',
 }
 
-/** Adds missing settings and changes no others. `secrets` names further ones to make. Returns whether any were missing. */
+/**
+ * Adds any missing settings without changing existing ones, and returns whether it added any. `secrets` names extra secrets to generate.
+ */
 export function ensureDevVars(folder: string, secrets: readonly string[] = []): boolean {
   const path = join(folder, DEV_VARS)
   const text = existsSync(path) ? readFileSync(path, 'utf8') : ''

@@ -1,4 +1,4 @@
-// `npx waypost dev`: the edge, its dashboard and the application on this machine.
+// `npx waypost dev` runs the edge, its dashboard and the application on this machine.
 
 import { spawn } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
@@ -49,12 +49,12 @@ function devRoutes(folder: string, worker: string | undefined) {
   }
 }
 
-/** `connect('http://localhost:8787')` in all examples means this port. */
+/** The default port, which all the examples connect to. */
 const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
 const METERS_EVERY_MS = 10_000
-/** Vite would serve these, with `--host` to the whole network. */
+/** Vite would otherwise serve these files, and with `--host` it would serve them to the whole network. */
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
 export interface DevOptions {
@@ -105,8 +105,8 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
 
 function crashed(): never {
   throw new CommandError(
-    'The local edge has ended.',
-    'Its last lines above say why. Start it again with `npx waypost dev`.',
+    'The local edge has stopped.',
+    'See its output above for the cause. Start it again with `npx waypost dev`.',
   )
 }
 
@@ -129,7 +129,7 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
 
 interface Page {
   readonly url: string
-  /** The addresses at which other devices reach it. */
+  /** The URLs at which other devices can reach the page. */
   readonly elsewhere: readonly string[]
   close(): Promise<void>
 }

@@ -1,4 +1,5 @@
-// `npx waypost doctor --deployed`: compares a deployment with its goals. It measures from here, and reads the edge's own figures.
+// `npx waypost doctor --deployed` compares a deployment with its performance goals, using measurements taken from this machine and the
+// edge's own metrics.
 
 import { get as httpGet } from 'node:http'
 import { connect } from 'node:http2'
@@ -7,14 +8,12 @@ import { AdminApi, findAdminToken } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { fetchBootstrap, fetchHealth, meet, QUOTA_ADVICE, turnState } from './doctor.ts'
 
-// The doctor's rows about the site of a deployment: its cache, compression, HTTP/3 and early hints.
-
 interface Row {
   readonly name: string
   readonly goal: string
   /** Empty if nothing was measured. */
   readonly measured: string
-  /** `deploy`: only an edge at Cloudflare can be judged. */
+  /** `deploy` means that the goal can be checked only on an edge deployed to Cloudflare. */
   readonly state: 'met' | 'missed' | 'unknown' | 'deploy'
   readonly advice: string
 }
@@ -83,7 +82,7 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
   ]
 }
 
-/** Cloudflare sends them only over HTTP/2 and 3, and only for page loads. */
+/** Cloudflare sends early hints only over HTTP/2 and HTTP/3, and only for page navigations. */
 function hasEarlyHints(start: URL): Promise<boolean> {
   const session = connect(start)
   return new Promise<boolean>((resolve) => {
@@ -100,7 +99,7 @@ const COLD_START_MS = 50
 const LATENCY_MS = 50
 const MESSAGE_MS = 1_000
 const STATES = { met: 'ok', missed: 'MISSED', unknown: 'no data', deploy: 'needs a real deploy' }
-/** Only Cloudflare tells the edge these round trips. */
+/** This goal can be measured only on Cloudflare, which reports each client's round-trip time to the edge. */
 const OF_CLOUDFLARE = 'edge latency'
 
 /** Throws a CommandError after the last row if a goal is missed. */
@@ -140,12 +139,12 @@ export async function doctorDeployed(url: string | undefined): Promise<void> {
 }
 
 interface Timing {
-  /** From the end of the handshakes to the first byte of the answer. */
+  /** The time from the end of the TCP and TLS handshakes to the first byte of the response. */
   readonly ms: number
   readonly isCloudflare: boolean
 }
 
-/** Each request has a connection of its own. Requests that fail are left out, and `fetchBootstrap` says why. */
+/** Times requests, each on a new connection. It stops at the first failure, which `fetchBootstrap` then explains. */
 async function timeConnections(base: URL): Promise<Timing[]> {
   const isSecure = base.protocol === 'https:'
   const timings: Timing[] = []
@@ -258,7 +257,7 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     const name = `${goal.name}, last day`
     if (goal.state !== 'unknown') return { ...goal, name }
     const state = goal.name === OF_CLOUDFLARE && !isDeployed ? 'deploy' : 'unknown'
-    return { ...goal, name, state, advice: 'Ask again when the edge has had users.' }
+    return { ...goal, name, state, advice: 'Run this again once the edge has had some traffic.' }
   })
   const alerts = { name: 'alerts', goal: 'a webhook gets them', advice: 'Set the secret ALERT_URL.' }
   return [

@@ -1,4 +1,4 @@
-// `npx waypost doctor`: says in plain words why peers do not connect.
+// `npx waypost doctor` diagnoses why peers cannot connect from this machine.
 
 import { hostOf } from '../client/core/host/feature-registry.ts'
 import { connect } from '../client/index.ts'
@@ -7,7 +7,7 @@ import { tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
 
-/** Signatures of a client contain its time. Above this difference, the edge refuses them. */
+/** A client's signatures include its time, and the edge refuses them if the clocks differ by more than this. */
 const CLOCK_TOLERANCE_S = 60
 const TIMEOUT_MS = 10_000
 
@@ -23,7 +23,7 @@ interface Bootstrap {
   readonly relays: readonly { readonly url: string }[]
 }
 
-/** Throws a CommandError at the first thing that keeps peers apart. */
+/** Throws a CommandError for the first problem that would prevent peers from connecting. */
 export async function doctor(url: string): Promise<void> {
   const base = new URL(url.endsWith('/') ? url : `${url}/`)
   const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
@@ -42,7 +42,7 @@ export async function doctor(url: string): Promise<void> {
 const NATS: Readonly<Record<Nat, string>> = {
   none: 'is absent. Peers connect directly',
   cone: 'lets peers through. They connect directly',
-  unknown: 'is there. Most kinds let peers through',
+  unknown: 'was found, but its type is unknown. Most types allow direct connections',
   symmetric: 'is symmetric. Links to peers behind a strict NAT go through the relay, or TURN',
   'udp-blocked': 'or firewall blocks UDP. Links to other networks go through the relay',
 }
@@ -118,7 +118,7 @@ function unreachable({ origin, hostname }: URL, error: Error): CommandError {
   )
 }
 
-/** Lets two clients of this process meet, and asks for the TURN servers as one of them. */
+/** Connects two clients, sends a message between them, and fetches TURN credentials with one client's pass. */
 export async function meet(base: URL) {
   const options = { relayOnly: true, timeoutMs: TIMEOUT_MS, ...tokenFor('default') }
   const name = crypto.randomUUID()
@@ -147,10 +147,11 @@ export async function turnState({ iceServers = [], error }: TurnAnswer): Promise
     [urls].flat().map((url) => ({ url, credentials })),
   )
   const turn = servers.filter(({ url }) => url.startsWith('turn'))
-  if (turn.length === 0) return 'is not set up. The relay carries what it would carry'
+  if (turn.length === 0) return 'is not set up. Peers that cannot connect directly use the relay'
   const server = turn.find(({ url }) => /^turn:(?!.*transport=tcp)/.test(url))
   const [address] = server === undefined ? [] : await stunServers(server.url)
-  if (server === undefined || address === undefined) return 'gives credentials. No server takes them over UDP'
+  if (server === undefined || address === undefined)
+    return 'issues credentials, but there is no server to test them with over UDP'
   return TURN_STATES[await tryTurn(address, server.credentials)]
 }
 

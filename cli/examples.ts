@@ -1,4 +1,4 @@
-// The examples that `npx waypost init` can make. They are in the package.
+// The example applications that ship in the package for `npx waypost init` to copy.
 
 import { readdirSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'

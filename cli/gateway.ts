@@ -31,7 +31,7 @@ export class Gateway {
   readonly #hasPublicAddresses: boolean
   readonly #onPing: PingListener
   readonly #server: Server
-  /** Requests without a number in their path belong to the first. */
+  /** Requests without a client number in their path belong to the first client. */
   readonly #clients: Client[] = []
 
   constructor(edgePort: number, hasPublicAddresses: boolean, onPing: PingListener) {

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// The command line: `npx waypost init | dev | deploy | drain | doctor | peer`, and the commands for backups.
+// The entry point of the `waypost` command. It parses the arguments and loads only the subcommand that was asked for.
 
 import { extname } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -12,20 +12,20 @@ const PEER_EXIT_MS = 5_000
 
 const USAGE = `Usage: npx waypost <command>
 
-  init [folder] [--react]            Make a small app that runs
-  init [folder] --example cursors    Make another one: ${EXAMPLES.join(', ')}
+  init [folder] [--react]            Create a small working app
+  init [folder] --example cursors    Create an app from an example: ${EXAMPLES.join(', ')}
   dev [folder] [--port 8787]         Run your site, its functions and the edge on this machine.
                                      With a built folder, serve it as a deploy would.
                                      --port is the port of the edge. With --host, other devices of your network can open the app
   dev --cloud                        Run the edge as on Cloudflare: short-lived isolates, evictions, quotas and billing meters
-  deploy [folder] [--dry-run]        Put them on your Cloudflare account. Without a folder, Vite builds the site
+  deploy [folder] [--dry-run]        Deploy the site, its functions and the edge to your Cloudflare account. Without a folder, Vite builds the site
   drain <url> [--undo]               Send the clients of this edge to their next one, or let them return
-  doctor [url]                       Say why peers do not connect
-  doctor --deployed <url>            Compare a deployment with its goals, and say what to do
-  backup <url> <file>                Copy all that the edge stores into a file. --network limits it to one network
+  doctor [url]                       Diagnose why peers do not connect
+  doctor --deployed <url>            Check a deployment against its performance goals, and suggest fixes
+  backup <url> <file>                Save everything that the edge stores to a file. --network limits it to one network
   restore <url> <file> [--replace]   Write a backup into the edge. Without --replace, objects that have data keep it
-  restore <url> --at <time>          Set the edge's storage back to a time of the last 30 days
-  drill <url> [--count 10000]        Prove that backup and restore work, on a network of its own
+  restore <url> --at <time>          Roll the edge's storage back to a point in the last 30 days
+  drill <url> [--count 10000]        Test backup and restore on a temporary network
   peer <url>                         Run an always-on peer. With --help, it lists its options
 `
 
@@ -47,7 +47,7 @@ const OPTIONS = {
   version: { type: 'boolean', short: 'v' },
 } as const
 
-/** The peer is a feature that can be deleted, so the path is computed. It has options of its own. */
+/** Runs `waypost peer`, which parses its own options. The import path is computed so that the feature can be deleted. */
 async function peer(args: readonly string[]): Promise<void> {
   requireNode()
   const { runPeerCommand } = await import(`../client/node/peer/index${extname(import.meta.url)}`)
@@ -112,7 +112,7 @@ function portOf(text: string | undefined): number | undefined {
   throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
 }
 
-/** `wrangler` and the client need it. `init` runs on older versions, and installs a newer one. */
+/** wrangler and the client need Node 22.13 or newer. `init` also runs on older versions, and installs a newer one. */
 function requireNode(): void {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
   if (major > 22 || (major === 22 && minor >= 13)) return
@@ -122,13 +122,13 @@ function requireNode(): void {
   )
 }
 
-// Node warns of each algorithm that it calls experimental.
+// Node prints a warning for every WebCrypto algorithm that it considers experimental.
 process.removeAllListeners('warning')
 
 const isPeer = process.argv[2] === 'peer'
 const running = isPeer ? peer(process.argv.slice(3)) : run()
 running.then(
-  // A peer ends by itself, unless a socket waits for an edge that is silent.
+  // The peer command exits by itself, unless a socket is still waiting for an unresponsive edge.
   () => (isPeer ? setTimeout(process.exit, PEER_EXIT_MS).unref() : process.exit()),
   (error: unknown) => {
     const isExpected =

@@ -1,4 +1,4 @@
-// `npx waypost init`: a small application that runs.
+// `npx waypost init` creates a small, working application from one of the examples.
 
 import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -119,6 +119,6 @@ function install(folder: string): void {
   if (status !== 0)
     throw new CommandError(
       '`npm install` failed.',
-      `Its output above says why. Then run \`npm install\` in ${folder}.`,
+      `Fix the problem shown above, then run \`npm install\` in ${folder}.`,
     )
 }

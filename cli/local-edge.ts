@@ -1,5 +1,5 @@
-// Runs the built edge in a bare workerd, which `wrangler` brings, for `npx waypost dev`. Miniflare could do this too, but importing it
-// takes twice as long as this whole start.
+// Runs the built edge for `npx waypost dev`, directly in the workerd binary that comes with wrangler. Miniflare could do this too, but just
+// importing it takes twice as long as this entire startup.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ export const BUILT_EDGE = join(
   'edge',
 )
 
-/** workerd listens within a quarter of a second. Later than this, it never will. */
+/** workerd normally starts listening within 250 ms, so after this long we assume that it never will. */
 const START_TIMEOUT_MS = 20_000
 
 export interface EdgeConfig extends ClassConfig {
@@ -44,7 +44,7 @@ export interface LocalEdgeOptions {
 
 export interface LocalEdge {
   readonly port: number
-  /** Resolves when workerd has ended, whatever ended it. */
+  /** Resolves when workerd exits, for any reason. */
   readonly ended: Promise<void>
   stop(): Promise<void>
 }
@@ -111,7 +111,7 @@ function workerdBinary(project: string): string {
     }
   }
   throw new CommandError(
-    '`wrangler` is not installed, which brings the local edge.',
+    'The local edge needs `wrangler`, which is not installed.',
     'Run `npm install --save-dev wrangler`.',
   )
 }

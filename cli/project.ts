@@ -1,4 +1,4 @@
-// The application in whose folder a command runs.
+// Inspects the application in the folder where a command runs.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -107,8 +107,8 @@ export class Project {
     const path = resolve(this.folder, name)
     if (!statSync(path, { throwIfNoEntry: false })?.isDirectory() || readdirSync(path).length === 0)
       throw new CommandError(
-        `"${name}" is no folder with files.`,
-        'Build your site first. Or name no folder: then Vite builds it.',
+        `"${name}" is not a folder, or is empty.`,
+        'Build your site first. Or omit the folder, and Vite will build it.',
       )
     // The sources of functions and the settings must not become public.
     if (join(this.folder, sep).startsWith(join(path, sep)))
@@ -127,7 +127,7 @@ export class Project {
       const [pkg = name] = name.split('/')
       throw new CommandError(
         'Waypost needs these tools in your application.',
-        `Run \`npm install --save-dev ${toolsToInstall().join(' ')}\`. Missing is ${pkg}.`,
+        `Run \`npm install --save-dev ${toolsToInstall().join(' ')}\`. The missing package is ${pkg}.`,
       )
     }
   }

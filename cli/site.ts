@@ -4,12 +4,9 @@ import { createHash } from 'node:crypto'
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 
-// The service worker that `npx waypost deploy` adds to a site, so that the site starts without a network.
-
 /**
- * Returns the source of sw.js. `hashed` files come from the cache. `others`, among them the start page,
- * come from the cache only if the network fails. A new version waits until the old one's tabs are
- * closed, so these tabs keep their files.
+ * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including the start page, use the cache only if the
+ * network fails. A new version waits until all tabs of the old one are closed, so that those tabs keep their files.
  */
 function serviceWorker(version: string, hashed: readonly string[], others: readonly string[]): string {
   return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
@@ -40,20 +37,20 @@ addEventListener('fetch', (event) => {
 }
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
-/** Cloudflare reads 100 rules, and lines of 2,000 characters. Half of the rules are left to the application. */
+/** Cloudflare allows 100 rules of up to 2,000 characters per line. We leave half of the rules to the application. */
 const RULES_MAX = 50
 const HINTS_MAX = 10
 /** Larger files are not kept for the offline start, because each visitor would download them. */
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 
-/** Bundlers end a name with eight letters of base64url, or with hex digits. */
+/** Bundlers end a name with eight base64url characters, or with hex digits. */
 const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
 /** Parts of ordinary names, such as facebook, SemiBold, 20260101, 1200x630 and dark-2x. */
 const WORDS = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
 /** These files of a folder are never published. */
 const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
-/** Does not change `source`. */
+/** Copies the site from `source` to `target` and adds the generated files there. */
 export function prepareSite(source: string, target: string): void {
   rmSync(target, { recursive: true, force: true })
   const files = filesOf(source)
@@ -112,11 +109,11 @@ const pathOfPage = (file: string) => file.replace(/(?<=\/)index\.html$|\.html$/,
 
 interface Preload {
   readonly file: string
-  /** Its part of the header `Link`. */
+  /** The file's entry in the `Link` header. */
   readonly link: string
 }
 
-/** Returns the styles and scripts of the site that a page names. */
+/** Returns the site's own stylesheets and scripts that a page references. */
 function preloadsOf(html: string, page: string, files: readonly string[]): Preload[] {
   const tags = html.replace(/<!--[\s\S]*?-->/g, '').match(/<(?:script|link)\b[^>]*>/gi) ?? []
   return tags.flatMap((tag) => {
@@ -132,7 +129,7 @@ function preloadsOf(html: string, page: string, files: readonly string[]): Prelo
   })
 }
 
-/** Cloudflare joins the values of all rules that match. So a header that the application sets is left to it. */
+/** Cloudflare concatenates the values of all matching rules, so we do not set a header that the application already sets. */
 function headersOf(
   own: string,
   folders: readonly string[],

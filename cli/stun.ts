@@ -1,11 +1,10 @@
-// Asks STUN servers under which address they see this machine (RFC 8489), and tells the kind of NAT from their answers.
+// Minimal STUN and TURN clients for `waypost doctor`. The STUN client (RFC 8489) infers the type of NAT from the public addresses that
+// servers see. The TURN client (RFC 8656) tests credentials by requesting a relayed address, as a browser would.
 
 import { createHash, createHmac, randomBytes } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
-
-// Tries TURN credentials: asks the server for a relayed address (RFC 8656), as a browser does.
 
 const ALLOCATE = 0x0003
 const ALLOCATED = 0x0103
@@ -25,7 +24,7 @@ export interface Credentials {
   readonly credential: string
 }
 
-/** `refused`: the server does not accept the credentials. The address that it gave expires by itself. */
+/** Returns `refused` if the server rejects the credentials. A successful allocation is left to expire by itself. */
 export async function tryTurn(
   server: Server,
   credentials: Credentials,
@@ -37,7 +36,7 @@ export async function tryTurn(
 }
 
 async function allocate(socket: Socket, server: Server, { username, credential }: Credentials) {
-  // The first answer is a refusal with the realm and the nonce to sign for.
+  // The server always rejects the first request, and tells us the realm and nonce to sign with.
   const challenge = await exchange(socket, server, [[REQUESTED_TRANSPORT, UDP]])
   if (challenge === undefined) return 'silent'
   const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
@@ -87,7 +86,7 @@ function allocateRequest(id: string, attributes: readonly [number, Buffer][], ke
   const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
   const message = Buffer.concat([stunMessage(ALLOCATE, id), ...encoded])
   if (key === undefined) return withLength(message, 0)
-  // The signature covers a length that includes it.
+  // The signed length field must already include the signature itself.
   const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
   return Buffer.concat([message, encodeAttribute(MESSAGE_INTEGRITY, signature)])
 }
@@ -111,7 +110,7 @@ const MAGIC_COOKIE = 0x2112a442
 const HEADER_BYTES = 20
 const XOR_MAPPED_ADDRESS = 0x0020
 
-/** `unknown`: only one server answered, which cannot tell the kind. */
+/** `unknown` means that only one server responded, which is not enough to tell the type of NAT. */
 export type Nat = 'none' | 'cone' | 'symmetric' | 'unknown' | 'udp-blocked'
 
 export interface Server {
@@ -126,7 +125,7 @@ export async function stunServers(url: string): Promise<Server[]> {
   return found.map(({ address }) => ({ host: address, port: Number(port) }))
 }
 
-/** Asks all servers from one port. A symmetric NAT shows each of them another one. */
+/** Queries all servers from the same local port. Behind a symmetric NAT, each server sees a different public port. */
 export async function natKind(servers: readonly Server[], timeoutMs = TIMEOUT_MS): Promise<Nat> {
   const seen = await publicAddresses(servers, timeoutMs)
   const [first] = seen
@@ -137,7 +136,7 @@ export async function natKind(servers: readonly Server[], timeoutMs = TIMEOUT_MS
   return seen.length > 1 ? 'cone' : 'unknown'
 }
 
-/** Returns `address:port` as each server sees it, of those that answer in time. */
+/** Returns our public `address:port` as seen by each server that responds in time. */
 function publicAddresses(servers: readonly Server[], timeoutMs: number): Promise<string[]> {
   const requests = new Map(servers.map((server) => [randomBytes(12).toString('hex'), server]))
   const seen: string[] = []
@@ -185,7 +184,7 @@ export function stunAttributes(message: Buffer): ReadonlyMap<number, Buffer> {
   return attributes
 }
 
-/** Returns undefined if the message is no answer with an IPv4 address. */
+/** Returns undefined unless the message is a binding response with an IPv4 address. */
 function mappedAddress(message: Buffer): string | undefined {
   if (message.length < HEADER_BYTES || message.readUInt16BE(0) !== BINDING_RESPONSE) return undefined
   const value = stunAttributes(message).get(XOR_MAPPED_ADDRESS)

@@ -51,7 +51,7 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
   }
   const config = {
     name: project.name,
-    // Both shorten the cold start.
+    // Both options shorten the cold start.
     minify: true,
     keep_names: false,
     ...edge,
@@ -73,7 +73,7 @@ export async function writeWorker(project: Project, command: 'dev' | 'deploy', s
   return { path, name: config.name }
 }
 
-/** Without files and functions, the edge is at `/`. */
+/** Returns the source of the Worker. If there are no files and no functions, the edge is mounted at `/`. */
 function workerSource(
   folder: string,
   features: readonly string[],

@@ -1,4 +1,4 @@
-// The features of the Worker, besides the core. Each is one line.
+// The Worker's features, in addition to the core. To remove a feature, delete its line.
 
 export { blacklist } from './admin/blacklist/index.ts'
 export { drain } from './admin/drain/index.ts'

@@ -1,4 +1,4 @@
-// The entry of the edge: the Worker, and the Durable Object classes. wrangler.toml names the classes too.
+// The edge's entry point. It exports the Worker and the Durable Object classes that wrangler.toml binds.
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'

@@ -1,4 +1,4 @@
-// The edge as part of an application's own Worker (`waypost/edge`): below a path, with its dashboard.
+// Implements `waypost/edge`, which mounts the edge and its dashboard under a path of an application's own Worker.
 
 import { createEdge } from './core/edge.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
@@ -10,7 +10,7 @@ export interface EdgeOptions {
   /** The path of the edge. Requests for other paths are handled as if the edge were at the root. Default: '/edge'. */
   readonly path?: string
   readonly authorize?: Authorize
-  /** Options of features, by their names. */
+  /** Options for individual features, keyed by feature name. */
   readonly [feature: string]: unknown
 }
 
@@ -62,7 +62,7 @@ export function edgeWith(
   }
 }
 
-/** Gives each option to the feature of its name, in both layers. */
+/** Passes each option to the feature of the same name, both in the Worker and in Durable Objects. */
 function configured(
   options: Readonly<Record<string, unknown>>,
   features: Readonly<Record<string, EdgeFeature>>,

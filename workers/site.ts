@@ -1,5 +1,5 @@
-// The Worker of `npx waypost deploy`: the edge, the application's functions, and what to answer for a
-// path without a file. Cloudflare serves the files themselves before it calls the Worker.
+// The Worker that `npx waypost deploy` publishes. It routes requests to the edge, to the application's functions, or to a fallback page.
+// Cloudflare serves static files itself, before it calls the Worker.
 
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
@@ -11,7 +11,7 @@ interface SiteEnv {
 }
 
 const EDGE_PATH = /^\/edge(\/|$)/
-/** These paths are for programs, so they never get a page. */
+/** API paths never fall back to an HTML page. */
 const API_PATH = /^\/(api|auth)(\/|$)/
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
@@ -23,12 +23,12 @@ export function site(edge: Handler, functions?: Handler) {
       const { pathname } = new URL(request.url)
       if (EDGE_PATH.test(pathname)) {
         const answer = await edge.fetch(request, env as never, context)
-        // An answer from Cloudflare's cache would skip the edge's checks of access.
+        // A response served from Cloudflare's cache would bypass the edge's access checks.
         return withDefaults(answer, { ...NO_STORE, 'Cloudflare-CDN-Cache-Control': 'no-store' })
       }
       const answer = (await functions?.fetch(request, env as never, context)) ?? notFound()
       const isUnanswered = answer.status === 404 && !API_PATH.test(pathname) && !isHtml(answer)
-      // Cloudflare's cache may keep an answer that has no rule.
+      // Cloudflare may cache a response that has no Cache-Control header.
       return (isUnanswered && (await fallbackOf(request, env))) || withDefaults(answer, NO_STORE)
     },
   }
@@ -37,7 +37,7 @@ export function site(edge: Handler, functions?: Handler) {
 const notFound = () => new Response('Not found', { status: 404 })
 const isHtml = ({ headers }: Response) => headers.get('Content-Type')?.startsWith('text/html') === true
 
-/** Returns undefined unless a file or a page answers the request. So a missing script stays a 404. */
+/** Returns the matching file, or a fallback page if the browser is navigating. A missing script or image remains a 404. */
 async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
   if (ASSETS === undefined || (method !== 'GET' && method !== 'HEAD')) return undefined
@@ -53,7 +53,7 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
     if (!page.ok) continue
     const answer = new Response(page.body, { status, headers: page.headers })
-    // The same path is a 404 for a script, so no cache may keep the page for it.
+    // The same path returns a 404 when a script requests it, so this page must not be cached.
     answer.headers.set('Cache-Control', 'no-store')
     return answer
   }

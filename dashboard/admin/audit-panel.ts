@@ -12,7 +12,7 @@ const TEXT_CHARS_MAX = 800
 
 export class AuditPanel {
   readonly element: HTMLElement
-  readonly #status = make('p', { class: 'empty', role: 'status' }, 'Asking…')
+  readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
   readonly #rows = make('tbody', { id: 'audit-rows' })
 
   constructor() {
@@ -20,24 +20,21 @@ export class AuditPanel {
     this.element = make(
       'section',
       { class: 'panel', 'aria-labelledby': 'audit-title' },
-      make('h2', { id: 'audit-title' }, 'What administrators did'),
+      make('h2', { id: 'audit-title' }, 'Audit log'),
       this.#status,
-      scrollRegion(
-        'What administrators did',
-        make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows),
-      ),
+      scrollRegion('Audit log', make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows)),
     )
   }
 
   show(entries: readonly AuditEntry[]): void {
     const more =
       entries.length > SHOWN_MAX ? `, the newest ${count(SHOWN_MAX)} of ${count(entries.length)}` : ''
-    setText(this.#status, entries.length === 0 ? 'Nothing was done yet.' : `The newest first${more}.`)
+    setText(this.#status, entries.length === 0 ? 'No entries yet.' : `Newest first${more}.`)
     this.#rows.replaceChildren(...entries.slice(0, SHOWN_MAX).map(row))
   }
 
   failed({ words }: Failure): void {
-    setText(this.#status, `This cannot be shown: ${words}`)
+    setText(this.#status, `The audit log could not be loaded: ${words}`)
   }
 }
 

@@ -1,4 +1,4 @@
-// The blacklist: shows its peers, adds one, and removes one.
+// The dashboard's blacklist panel, where an administrator can list, add and remove banned peers.
 
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { confirmButton } from '../confirm-button.ts'
@@ -10,12 +10,10 @@ import { count, dateTime, shortId } from '../format.ts'
 import { columnHead, scrollRegion } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
 
-// Why a peer is on the blacklist, and until when, in words.
-
 const REASONS: Readonly<Record<string, string>> = {
   admin: 'Added by an administrator',
   flooding: 'Floods the edge',
-  forged: 'Forges what others sign',
+  forged: 'Forges signatures',
   malformed: 'Sends malformed messages',
   unexpected: 'Sends unexpected messages',
   'too-large': 'Sends messages that are too large',
@@ -28,12 +26,12 @@ function reasonWords(reason: string): string {
   return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? sanitize(reason, CODE_CHARS_MAX)
 }
 
-const untilWords = (untilMs: number | null) => (untilMs === null ? 'for good' : dateTime(untilMs))
+const untilWords = (untilMs: number | null) => (untilMs === null ? 'permanent' : dateTime(untilMs))
 
 const NOTE_CHARS_MAX = 500
 
 export interface BlacklistPanelListener {
-  /** The blacklist was changed. The page must load its data again. */
+  /** Called after the blacklist has changed, so that the page can reload it. */
   changed(): void
   refused(failure: Failure): void
 }
@@ -55,7 +53,7 @@ export class BlacklistPanel {
     maxlength: String(NOTE_CHARS_MAX),
   })
   readonly #problem = make('p', { class: 'problem', id: 'blacklist-problem', role: 'alert' })
-  readonly #status = make('p', { class: 'empty', id: 'blacklist-said', role: 'status' }, 'Asking…')
+  readonly #status = make('p', { class: 'empty', id: 'blacklist-said', role: 'status' }, 'Loading…')
   readonly #rows = make('tbody', { id: 'blacklist-rows' })
   #network = ''
 
@@ -64,7 +62,7 @@ export class BlacklistPanel {
     this.#id.spellcheck = false
     this.#id.setAttribute('aria-describedby', 'blacklist-problem')
     this.#reason.append(...Object.entries(REASONS).map(([code, words]) => new Option(words, code)))
-    const heads = ['Peer', 'Reason', 'By', 'Since', 'Until', 'Offences', 'Note', 'Take it off']
+    const heads = ['Peer', 'Reason', 'By', 'Since', 'Until', 'Offences', 'Note', 'Actions']
     const table = make('table', {}, make('thead', {}, make('tr', {}, ...heads.map(columnHead))), this.#rows)
     this.element = make(
       'section',
@@ -84,7 +82,7 @@ export class BlacklistPanel {
   }
 
   failed({ words }: Failure): void {
-    setText(this.#status, `The list cannot be shown: ${words}`)
+    setText(this.#status, `The blacklist could not be loaded: ${words}`)
   }
 
   #form(): HTMLFormElement {
@@ -93,11 +91,11 @@ export class BlacklistPanel {
     const form = make(
       'form',
       { class: 'blacklist-form' },
-      field('Peer’s id', this.#id),
+      field('Peer ID', this.#id),
       field('Reason', this.#reason),
-      field('For how long', this.#term),
-      field('Note, for other administrators', this.#note),
-      make('button', { type: 'submit', class: 'primary' }, 'Put on the blacklist'),
+      field('Duration', this.#term),
+      field('Note for other administrators', this.#note),
+      make('button', { type: 'submit', class: 'primary' }, 'Add to blacklist'),
     )
     form.addEventListener('submit', (event) => {
       event.preventDefault()
@@ -110,7 +108,7 @@ export class BlacklistPanel {
     const id = this.#id.value.trim()
     if (!isPeerId(id)) {
       this.#id.setAttribute('aria-invalid', 'true')
-      setText(this.#problem, 'This is not a peer id. To find one, choose a peer on the page Network.')
+      setText(this.#problem, 'This is not a peer id. To find one, select a peer on the Network page.')
       return this.#id.focus()
     }
     this.#id.removeAttribute('aria-invalid')
@@ -167,5 +165,5 @@ export class BlacklistPanel {
 
 function summaryOf(many: number): string {
   if (many === 0) return 'The blacklist of this network is empty.'
-  return many === 1 ? 'One peer is on it.' : `${count(many)} peers are on it.`
+  return many === 1 ? 'One peer is banned.' : `${count(many)} peers are banned.`
 }

@@ -1,4 +1,4 @@
-// The page "Administration": the token, the blacklist of a network, and what administrators did.
+// The Administration page, which has the token form, a network's blacklist, and the audit log.
 
 import { find, make, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
@@ -29,7 +29,7 @@ class AdminPage implements Page {
       changed: () => void this.#load(),
       refused: (failure) => this.#token.refuse(failure.words),
     })
-    const again = make('button', { type: 'button', id: 'admin-again' }, 'Ask again')
+    const again = make('button', { type: 'button', id: 'admin-again' }, 'Refresh')
     again.addEventListener('click', () => void this.#load())
     this.#panels.append(this.#blacklist.element, this.#audit.element, make('p', {}, again))
     place.append(

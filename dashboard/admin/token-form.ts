@@ -34,7 +34,7 @@ export class TokenForm {
           'span',
           { class: 'joined-input' },
           this.#input,
-          make('button', { type: 'submit', class: 'primary' }, 'Use it'),
+          make('button', { type: 'submit', class: 'primary' }, 'Sign in'),
         ),
       ),
       HAS_OWN_ORIGIN
@@ -58,12 +58,12 @@ export class TokenForm {
     this.#forget.addEventListener('click', () => {
       adminToken.forget()
       this.#input.focus()
-      announce('The token is forgotten')
+      announce('The token has been cleared')
     })
     this.element = make(
       'section',
       { class: 'panel', 'aria-labelledby': 'token-title' },
-      make('h2', { id: 'token-title' }, 'Who you are'),
+      make('h2', { id: 'token-title' }, 'Authentication'),
       make(
         'p',
         { class: 'empty', id: 'token-note' },

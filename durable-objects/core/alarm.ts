@@ -1,14 +1,11 @@
-// The alarm of a Durable Object. Setting it writes a row, so it is set only if no earlier one is
-// pending. An alarm that rings too early does no harm.
+// Manages a Durable Object's alarm. Setting an alarm writes a billed row, so we set it only when no earlier alarm is pending. Objects must
+// tolerate an alarm that fires early.
 
 export class Alarm {
   readonly #storage: DurableObjectStorage
   #atMs = Number.POSITIVE_INFINITY
 
-  /**
-   * `pending`: true if the object may have an alarm from before it slept. Then nothing else happens
-   * until that is known.
-   */
+  /** Pass `pending` if the object may have set an alarm before it hibernated. All events then wait until that alarm has been read. */
   constructor(ctx: DurableObjectState, pending: boolean) {
     this.#storage = ctx.storage
     if (!pending) return
@@ -20,7 +17,7 @@ export class Alarm {
   noLaterThan(atMs: number | undefined): void {
     if (atMs === undefined || atMs >= this.#atMs) return
     this.#atMs = atMs
-    // Not awaited: the alarm is written together with the other writes of this event, or not at all.
+    // There is no need to await this, because it is committed atomically with the event's other writes.
     void this.#storage.setAlarm(atMs)
   }
 

@@ -1,6 +1,6 @@
-// The sockets of another library's clients in one object. These clients do not know Waypost's frames, pings or leases, so they have
-// their own limits (protocol/core/edge/compat/limits.ts) and their access has a fixed end. There is no timer: a socket that has expired or
-// gone silent is closed when the object next uses it.
+// Manages the sockets of third-party clients, such as PeerJS and y-websocket, in one object. These clients know nothing of Waypost's
+// frames, pings or leases, so they have their own limits (protocol/core/edge/compat/limits.ts) and their access expires at a fixed time.
+// There is no timer: an expired or silent socket is closed the next time the object uses it.
 
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -18,13 +18,13 @@ export interface CompatState<Saved> {
 
 /** Raise this when `CompatState` changes, or what any object saves in it. */
 export const COMPAT_VERSION = 2
-/** The time of a socket's last frame is saved with this precision, as a share of its allowed silence. Saving is slow. */
+/** Saving an attachment is slow, so the time of a socket's last frame is updated only after this fraction of its silence timeout. */
 const ACTIVITY_PRECISION = 0.2
 const decoder = new TextDecoder()
 
 export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   readonly #limits: SocketLimits
-  /** These two have a bucket for each address, or for each socket if addresses are not limited. */
+  /** Both tables have one bucket per address, or one per socket if addresses are not limited. */
   readonly #floods: BucketTable
   readonly #copies: BucketTable
   readonly #ownSources = new WeakMap<WebSocket, string>()
@@ -103,7 +103,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return fields
   }
 
-  /** Counts the copies of a frame against the address of its sender. Returns false if the frame must be dropped. */
+  /** Charges the fan-out of a frame to its sender's address. Returns false if the frame must be dropped. */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
     return this.#copies.take(this.#sourceOf(from), COPIES_RATE, Date.now(), 1, cost).ok

@@ -1,4 +1,5 @@
-// The members of a room, each with its socket. A socket's attachment holds its member's record, and a note of the room's metrics.
+// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a note with the room's metrics, so
+// that both survive hibernation.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -18,15 +19,15 @@ import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from 
 export interface Connection {
   readonly member: Member
   socket: WebSocket
-  /** Bytes sent that the member has not reported as read. Lost when the object sleeps: by then the member has read them, or is gone. */
+  /** Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the member has read them or is gone. */
   unreadBytes: number
-  /** Frames waiting to leave together (frame-batcher.ts). */
+  /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
   /** The last event in which the member was sent something. */
   turn: number
   /** True if the attachment is older than the member's record. */
   stale: boolean
-  /** The buffer of the last attachment, to be used again. Members that only listen have none. */
+  /** The buffer of the last saved attachment, kept for reuse. Members that only listen never allocate one. */
   record: Uint8Array | undefined
 }
 

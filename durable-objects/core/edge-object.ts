@@ -1,5 +1,5 @@
-// The base class of all Durable Objects of the edge. It holds the features, and an object's part of a trace. An object that accepts a
-// traced socket sends its span itself. For a traced call it tells the Worker when it worked, with the answer.
+// The base class of all the edge's Durable Objects. It connects an object to the enabled features and handles tracing. When it accepts a
+// traced socket, the object exports the span itself. For a traced RPC call, it returns its timing to the Worker instead.
 
 import { DurableObject } from 'cloudflare:workers'
 import { VERSION } from '../../protocol/core/base/version.ts'
@@ -7,16 +7,16 @@ import { exportRequest } from '../../protocol/core/edge/trace/otlp.ts'
 import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
 
-/** The settings of a deployment for traces. The Worker has checked them (workers/core/settings/settings.ts). */
+/** The deployment's tracing settings, which the Worker has already validated. */
 export interface TraceSettings {
   readonly TRACE_COLLECTOR?: string
   readonly TRACE_HEADERS?: string
 }
 
-/** Shorter than in the Worker, because an object that waits costs money and cannot sleep. */
+/** This timeout is shorter than the Worker's, because a waiting object is billed and cannot hibernate. */
 const EXPORT_TIMEOUT_MS = 2_000
 
-/** Answers a request, and exports a span if it is traced. `of`: the name of the object's class. */
+/** Handles a request, and exports a span if it is traced. `of` is the name of the object's class. */
 export function tracedFetch(
   ctx: DurableObjectState,
   settings: TraceSettings,
@@ -52,7 +52,7 @@ export function tracedFetch(
 export class EdgeObject<Settings> extends DurableObject<Settings> {
   /** Filled while the Worker's modules load: by workers/index.ts, or by the entry points of `waypost/edge`. */
   static readonly features: ObjectFeature[] = []
-  /** By feature. */
+  /** Keyed by feature name. */
   readonly #parts = new Map<string, ObjectPart>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -63,7 +63,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     }
   }
 
-  /** Passes a question of the Worker to a feature's part of this object. */
+  /** Forwards a request from the Worker to a feature's part of this object. */
   requestFeature(feature: string, query: unknown): unknown {
     return this.#parts.get(feature)?.request?.(query)
   }
@@ -107,6 +107,6 @@ async function post(collector: string, headers: string | undefined, body: string
     })
     await answer.body?.cancel()
   } catch {
-    // A lost span is not reported.
+    // Tracing is best effort, so a lost span is ignored.
   }
 }

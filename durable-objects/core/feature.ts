@@ -11,7 +11,7 @@ import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
 export interface ObjectFeature {
   readonly name: string
-  /** Takes the option of `edge()` that has the feature's name. */
+  /** Receives the `edge()` option named after this feature. */
   configure?(option: unknown): void
   /** Services that run in `Bookkeeper` objects, by name. A service that sets an alarm has an `alarm()` method. */
   readonly services?: Readonly<
@@ -25,11 +25,11 @@ export interface ObjectFeature {
 }
 
 export interface ObjectPart {
-  /** Answers the same feature of the Worker. */
+  /** Handles a request from the same feature's code in the Worker. */
   request?(query: unknown): unknown
-  /** Hears an event of the object's own feature. */
+  /** Called when the object announces an event through `notifyFeatures`. */
   onEvent?(event: string): void
-  /** Returns the rows that hearing this event may write, so that whoever causes it can pay for them. */
+  /** Returns the rows that handling this event may write, so that whoever causes it can pay for them. */
   rowsFor?(event: string): number
 }
 
@@ -42,7 +42,7 @@ export interface ConnectedObject {
 
 export interface Refusal {
   readonly code: RefusalCode
-  /** 0: do not try again. */
+  /** How long the client should wait before it retries, or 0 if it should not retry. */
   readonly retryAfterMs: number
   /** For a refused join: the message of the client's error, in at most 110 ASCII characters. */
   readonly detail?: string
@@ -51,9 +51,9 @@ export interface Refusal {
 export interface PeerAdmission {
   /** Returns undefined if the peer may connect. The answer is a promise only if another object must be asked. */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
-  /** A connected peer sent something to other peers. */
+  /** Called when a connected peer sends something to other peers. */
   peerActive(peer: Uint8Array): void
-  /** Something that a connected peer sent was dropped, or closed its connection. */
+  /** Called when a peer's message is dropped, or causes its connection to be closed. */
   dropped(peer: Uint8Array, reason: string): void
 }
 
@@ -72,12 +72,12 @@ export interface ObservedRoom extends ConnectedObject {
 }
 
 export interface RoomObserver {
-  /** Called after each event, with all that it caused. */
+  /** Called after each event in the room, with the effects that it produced. */
   observe(effects: readonly RoomEffect[], nowMs: number): void
   /** Called for a message that a member sent to this feature. Returns why the message is dropped, if it is. */
   receive?(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
   admit?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined
-  /** Called with what another object of this feature sends to the room. */
+  /** Called with data that another object of this feature sends to the room. */
   call?(data: unknown): void
 }

@@ -1,8 +1,8 @@
-// Combines frames for one member into one WebSocket message. A message costs the object the same time whatever its length.
+// Combines the frames for a member into one WebSocket message, because sending a message costs about the same whatever its length.
 //
-// Frames of one event always share a message. Frames of several events share one while the room is busy: a timer of 0 ms fires after all
-// waiting events. In a quiet room such a timer costs as much as a message and saves none. So the batcher tries a timer when events come
-// close together, and goes on while timers save more messages than they cost.
+// Frames from the same event always share a message. In a busy room, frames from several events do too: we flush from a 0 ms timer, which
+// fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore tries a
+// timer when events arrive close together, and keeps using timers while they save more than they cost.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
@@ -10,15 +10,15 @@ import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/limits.ts'
 import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 
-/** Events closer than this may have others waiting behind them. With a few events a second, no frame waits. */
+/** Events that arrive this close together suggest that more are queued. At a few events per second, no frame is ever delayed. */
 const NEAR_MS = 2
 /** The room is quiet after this long without an event. */
 const QUIET_AFTER_MS = 10
-/** Messages that a timer must save to be worth its cost. */
+/** How many messages a timer must save to be worth its cost. */
 const SAVED_MIN = 2
-/** After a timer that saved too little, twice as many near events must come before the next one, up to this number. */
+/** Each timer that saves too little doubles the number of closely spaced events needed for the next attempt, up to this limit. */
 const NEAR_EVENTS_MAX = 64
-/** Frames wait no longer than this, even if more events are waiting. Under full load a timer takes half of it. */
+/** Frames wait no longer than this, even if more events are waiting. Under full load, the timer fires after about half this time. */
 const WAIT_MS_MAX = 100
 
 export class FrameBatcher {
@@ -34,7 +34,7 @@ export class FrameBatcher {
   #waitingSinceMs = 0
   /** Messages saved by the timer, compared to sending after each event. */
   #saved = 0
-  /** Near events that must come before the next timer. */
+  /** How many closely spaced events must arrive before we try a timer again. */
   #nearEvents = 1
   #nearUntilTry = 1
   #packedFrames: readonly Uint8Array[] = []
@@ -71,7 +71,7 @@ export class FrameBatcher {
     if (connection.unreadBytes > UNREAD_BYTES_CEILING) this.#overflowing(connection)
   }
 
-  /** Sends to all but one. Returns how many members were skipped, because they have too many unread bytes. */
+  /** Sends a frame to every member but `except`. Returns how many members were skipped because they had too many unread bytes. */
   sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean): number {
     let passedOver = 0
     for (const connection of this.#connections.every().values()) {
@@ -82,7 +82,7 @@ export class FrameBatcher {
     return passedOver
   }
 
-  /** Saves the member's record together with the next message: once for all changes until then. */
+  /** Marks the member's record to be saved at the next flush, so that several changes cost one write. */
   save(connection: Connection): void {
     this.#wait(connection)
     connection.stale = true
@@ -99,7 +99,7 @@ export class FrameBatcher {
     }
   }
 
-  /** Sends what waits for the member. Call this before its socket is replaced or closed. */
+  /** Flushes the member's queued frames. Call this before its socket is replaced or closed. */
   finish(connection: Connection): void {
     if (connection.queue.length > 0) this.#flush(connection)
     connection.stale = false

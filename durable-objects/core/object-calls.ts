@@ -3,15 +3,17 @@
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 
-// Lets an object call the other objects of its class and network, which are named `network/number`.
-
 export class Shards<Shard> {
-  /** The number of the calling object. */
+  /** The index of the calling shard. */
   readonly index: number
   readonly #self: Shard
   readonly #others: OrderedCalls<number, Shard>
 
-  constructor(ctx: { readonly id: { readonly name?: string | undefined } }, namespace: { getByName(name: string): Shard }, self: Shard) {
+  constructor(
+    ctx: { readonly id: { readonly name?: string | undefined } },
+    namespace: { getByName(name: string): Shard },
+    self: Shard,
+  ) {
     const { name = '' } = ctx.id
     const network = networkOfRoom(name)
     this.index = Number(name.slice(network.length + 1))
@@ -19,7 +21,9 @@ export class Shards<Shard> {
     this.#self = self
   }
 
-  /** A call of the own object runs at once. */
+  /**
+   * Calls one of the objects of this class and network, which are named `network/index`. A call to this shard itself runs synchronously.
+   */
   call<Result>(number: number, use: (shard: Shard) => Promise<Result> | Result): Promise<Result> | Result {
     if (number === this.index) return use(this.#self)
     return this.#others.call(number, use)

@@ -1,5 +1,5 @@
-// Makes new passes for open sockets of rooms and mailboxes. A new pass allows the same as the old
-// one, whose grant is in the socket's attachment.
+// Renews the passes of peers that are connected to a room or mailbox. The new pass has the same capabilities as the old one, whose grant is
+// stored in the socket's attachment.
 
 import { type EdgeKeys, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -11,7 +11,7 @@ import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 
 export class PassRenewal {
   readonly #secrets: PassSecrets
-  /** Made for the first pass. */
+  /** Derived when the first pass is renewed. */
   #keys: EdgeKeys | undefined
 
   constructor(secrets: PassSecrets) {

@@ -1,5 +1,5 @@
-// The Durable Object of a signaling room. It gives the room machine (protocol/core/room/server/machine.ts)
-// its sockets. All state is in the sockets' attachments.
+// The Durable Object behind a signaling room. It feeds socket events to the room's state machine (protocol/core/room/server/machine.ts) and
+// performs the resulting effects. All state lives in the sockets' attachments, so the room writes nothing to storage.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
@@ -44,7 +44,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
   readonly #renewal: PassRenewal
-  /** By feature. */
+  /** Keyed by feature name. */
   readonly #observers = new Map<string, RoomObserver>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -120,7 +120,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
   }
 
-  /** Members learn a newcomer's access before its join. The newcomer learns theirs before the roster. */
+  /**
+   * Existing members must learn a new member's rights before they see it join, and the new member must learn theirs before it gets the
+   * roster.
+   */
   #announceAccess(newcomer: Connection, lease: Lease): void {
     this.#batcher.sendAll(newcomer, accessFrame(newcomer.member, lease), false)
     for (const [socket, { member }] of this.sockets.all) {
@@ -159,8 +162,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Reports to the features that admit peers what a member sent. Messages that only the room reads have none of these effects, and cost
-   * nothing here.
+   * Reports a member's activity and dropped frames to features such as the blacklist. Messages addressed only to the room produce none of
+   * these effects, so they cost nothing here.
    */
   #reportToAdmissions({ peer }: Member, effects: readonly RoomEffect[]): void {
     let isActive = false
@@ -192,7 +195,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.sockets.admissions.dropped(from.peer, reason)
   }
 
-  /** The member may have left when the pass is ready. */
+  /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: Member): Promise<void> {
     if (!this.sockets.areCurrent) return
     const answer = await this.#renewal.answer(member.peer, member.grant)

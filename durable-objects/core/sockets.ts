@@ -23,8 +23,6 @@ import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
 
-// Asks all features whether a peer may connect to an object, and tells them what it does there.
-
 export class Admissions implements PeerAdmission {
   readonly #all: readonly PeerAdmission[]
 
@@ -57,7 +55,7 @@ export interface SocketOptions<State> {
   readonly unreadMax?: number
   /** For `isSilent` and `sweep`: how long a client may go without a ping. */
   readonly silenceMs?: number
-  /** Makes the state of a socket from its attachment. By default the attachment is the state. */
+  /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
   /** Called before a socket is removed, while frames can still be sent to it. It may call `remove` itself. */
   beforeClose?(state: State, closure: Closure): void
@@ -137,7 +135,10 @@ export class Sockets<State> {
   readonly #open = new Map<WebSocket, State>()
   readonly #details = new WeakMap<WebSocket, Details>()
   readonly #unread: UnreadBytes
-  /** What admitted the open sockets. It is this object's own fingerprint until the Worker shows another. */
+  /**
+   * Identifies the settings under which the open sockets were admitted. It starts as this object's own, and follows the Worker's if they
+   * differ.
+   */
   #fingerprint: string
   #isChecked = false
   #isRestored = false
@@ -201,7 +202,7 @@ export class Sockets<State> {
     const others = this.all
     if (fingerprint !== this.#fingerprint) {
       const stale = [...others]
-      // Remove all first, so that none of them hears about the others.
+      // Remove all of them first, so that none is told about the others leaving.
       for (const [socket] of stale) this.remove(socket, 'edge-changed')
       for (const [socket, state] of stale) this.#end(socket, state, { refusal: 'edge-changed' })
       this.#fingerprint = fingerprint
@@ -295,7 +296,7 @@ export class Sockets<State> {
     for (const socket of this.find('peer', toBase64url(peer))) this.close(socket, code, retryAfterMs)
   }
 
-  /** For a socket that was accepted without asking the admissions. */
+  /** Closes a socket that was accepted before the blacklist was checked, if its peer is banned. */
   protected async closeIfBanned(socket: WebSocket): Promise<void> {
     const { peer } = this.#detailsOf(socket)
     const refusal = peer && (await this.admissions.admit(peer))

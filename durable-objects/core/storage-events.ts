@@ -1,4 +1,4 @@
-// Tells a feature, such as backups, that an object has begun to store data or has deleted all of it. `Tables.write()` does this by
+// Notifies a feature, such as backups, when an object has begun to store data or has deleted all of it. `Tables.write()` does this by
 // itself. An object that keeps lasting data in key-value storage calls `markStored`.
 
 export interface StorageListener {
@@ -12,12 +12,12 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
   listeners.set(storage, listener)
 }
 
-/** Call it before or after any write. Only the first call costs something. */
+/** Call this on every write. Only the first call does any work. */
 export function markStored(storage: DurableObjectStorage): void {
   listeners.get(storage)?.stored()
 }
 
-/** Use it in place of `storage.deleteAll()`. */
+/** Use this instead of `storage.deleteAll()`. */
 export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
   listeners.get(storage)?.deleted()
   return storage.deleteAll()

@@ -1,9 +1,9 @@
-// How an object or a Bookkeeper service stores things: in drizzle tables, which are created at the first write.
+// Durable Objects and Bookkeeper services store their data in drizzle tables, which are created on the first write.
 //
-// Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can
-// hold several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and keeps an object that has stored anything for ever, so
-// an object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other
-// events must not run between two statements.
+// Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can hold
+// several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and keeps an object that has stored anything for ever, so an
+// object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other events must
+// not run between two statements.
 
 import { drizzle } from 'drizzle-orm/durable-sqlite'
 import { customType } from 'drizzle-orm/sqlite-core'

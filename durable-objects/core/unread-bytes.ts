@@ -1,16 +1,16 @@
-// Bounds the bytes that wait in an object's memory for clients that do not read them: for each socket, each address, and in all.
-// Closing a socket does not free them (workerd 1.20261208.1), so closed sockets count too. Decision 24 says more.
+// Limits the memory taken by data that clients have not read, per socket, per address and per object. Closing a socket does not free its
+// buffer (workerd 1.20261208.1), so closed sockets count too. See decision 24.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
-/** Unread bytes of one socket, besides its largest frame. Above: `slow-reader`. */
+/** A socket is a slow reader when it has more unread bytes than this, not counting its largest frame. */
 const UNREAD_MAX = MIB
 /** While an object has more unread bytes than this, a socket may have only `UNREAD_MAX_CROWDED`. */
 const UNREAD_CROWDED_AT = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
 /** An object that stays above `objectUnreadMax` for this time restarts, because nothing else frees the bytes. */
 const UNREAD_RESTART_MS = 5_000
-/** An address with this share of `objectUnreadMax` gets no further frame or socket. So it cannot force a restart alone. */
+/** An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it cannot force a restart by itself. */
 const UNREAD_ADDRESS_SHARE = 0.25
 /** An object adds up the unread bytes of all sockets each time it has sent this much. */
 const UNREAD_COUNT_EVERY = 2 * MIB
@@ -26,11 +26,11 @@ interface AddressBacklogs {
   readonly name: string | undefined
   /** The sockets that were sent a frame since they were last seen without unread bytes. */
   readonly backlogs: Set<Backlog>
-  /** The unread bytes at the last count, and all bytes that were sent since. */
+  /** An upper bound: the unread bytes at the last recount, plus everything sent since. */
   atMost: number
 }
 
-/** Makes small frames lead to a count too, which forgets the sockets without unread bytes. */
+/** Added to each frame's size, so that small frames also trigger recounts, which release the sockets that have caught up. */
 const FRAME_OVERHEAD = 256
 
 export class UnreadBytes {

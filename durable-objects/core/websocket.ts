@@ -9,7 +9,7 @@ import {
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
 
-/** All objects of an isolate share one. */
+/** Shared by all objects in the isolate. */
 let pingAndPong: WebSocketRequestResponsePair | undefined
 
 /** The platform answers pings itself, also while the object sleeps, and records their times. It allows one pair for each object. */

@@ -1,5 +1,5 @@
-// Checks the deployment's ADMIN_TOKEN. The comparison takes as long for every wrong token.
-// Wrong tokens lock no address out: 32 random bytes cannot be guessed, and the administrator may share that address.
+// Checks the deployment's ADMIN_TOKEN in constant time. Wrong tokens never lock an address out, because 32 random bytes cannot be guessed
+// and the administrator might share that address.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
@@ -17,7 +17,7 @@ const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
   const wanted = c.get('settings').ADMIN_TOKEN
   if (wanted === undefined)
-    return refuse(c, 501, 'admin-off', 'this edge has no administrator; set the secret ADMIN_TOKEN')
+    return refuse(c, 501, 'admin-off', 'the admin routes are disabled; set the secret ADMIN_TOKEN')
   const [scheme, shown, ...more] = (c.req.header('Authorization') ?? '').split(' ')
   if (scheme?.toLowerCase() !== 'bearer' || shown === undefined || more.length > 0)
     return refuse(
@@ -40,7 +40,10 @@ export async function isAdminToken(c: EdgeContext, shown: string): Promise<boole
   return equalMacs(is, should)
 }
 
-/** True if the caller may see peers and rooms without the admin token. A development edge is open, but not to every site that its developer visits. */
+/**
+ * True if the caller may see peers and rooms without the admin token. A development edge allows that, but not for public websites that the
+ * developer happens to visit.
+ */
 export function isViewOpen(c: EdgeContext): boolean {
   return c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)
 }

@@ -1,5 +1,5 @@
-// The keys and state with which the edge decides admission. Made at first use, and kept while the
-// settings stay the same, because making keys takes hashes.
+// The keys and state that the Worker needs to issue and check passes. Deriving the keys takes several hashes, so they are cached until the
+// secrets change.
 
 import { difficulty, PassLoad } from '../../protocol/core/admission/difficulty.ts'
 import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
@@ -17,18 +17,18 @@ import { settings } from './settings/settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
-  /** Returns the difficulty of a proof of work now, with extra bits for the address. */
+  /** Returns the current proof-of-work difficulty, plus any `extra` bits for a busy address. */
   readonly bits: (nowMs: number, extra?: number) => number
   readonly load: PassLoad
-  /** Returns false while many peers request passes. Then each pass requires proof of work. */
+  /** Returns false while many peers are requesting passes, in which case every pass requires proof of work. */
   readonly isCalm: (nowMs: number) => boolean
 }
 
-// For this isolate only. Each isolate sees its share of the load and of the challenges.
+// This state is per isolate, so each isolate sees only its share of the load and of the spent challenges.
 const spent = new ReplayCache()
 const load = new PassLoad()
 
-// Values, not promises: a promise of one request may never resolve for another.
+// We cache values instead of promises, because in workerd a promise created by one request may never resolve for another.
 let suite: PlatformSuite | undefined
 interface CachedRing {
   readonly secret: string | undefined
@@ -43,7 +43,7 @@ export interface PassCheck {
 }
 
 const subtle = crypto.subtle as unknown as Subtle
-/** The keys of the current secret and of the previous one. */
+/** Caches two imported keys: the current secret's and the previous one's. */
 const hash = nativeHash(subtle, keptHmacKeys(subtle, 2))
 
 export async function passCheck(env: Env): Promise<PassCheck> {

@@ -1,6 +1,6 @@
-// Authenticates peers: checks the pass that a request shows, and gives passes to peers that have none.
+// Authenticates peers by checking the pass that a request presents, and issues passes to peers that have none.
 //
-// A pass travels in a header, never in an address, because addresses end up in logs and histories.
+// A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
 
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
@@ -20,7 +20,7 @@ import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
 import type { HttpRefusal } from './refusal.ts'
 
-/** A peer that has proven who it is, and the access token that it showed, which is not verified yet. */
+/** A peer that has proven who it is, and the access token that it presented, which has not been verified yet. */
 export interface Caller {
   readonly pass: CheckedPass
   readonly token: string | undefined
@@ -41,7 +41,7 @@ function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof P
   return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
 }
 
-/** Returns a challenge for a pass. It asks for no work while the edge is calm and the address has free passes left. */
+/** Returns a challenge for a new pass. No proof of work is required while the load is low and the address has free passes left. */
 export async function passChallenge(
   c: EdgeContext,
 ): Promise<{ readonly challenge: string; readonly difficulty: number }> {
@@ -59,7 +59,7 @@ export async function passChallenge(
   return { challenge: toBase64url(challenge), difficulty }
 }
 
-/** Decides on a request for a pass. `socket` names the socket that it opens, if it opens one. */
+/** Verifies a pass request and issues the pass. If the request arrived with a WebSocket upgrade, `socket` identifies that socket. */
 export async function issuePass(
   c: EdgeContext,
   body: Uint8Array,
@@ -83,8 +83,8 @@ export async function issuePass(
 }
 
 /**
- * Checks the pass among the subprotocols of an upgrade. The socket of a `room` also offers a join, and may show a request for a pass
- * instead of one; this sets `join` and `newPass`.
+ * Checks the pass that a WebSocket upgrade carries in its subprotocols. For a room, the subprotocols also carry the join frame, and may
+ * carry a pass request instead of a pass. In that case this sets `join` and `newPass` on the context.
  */
 export async function authenticateSocket(
   c: EdgeContext,
@@ -109,7 +109,7 @@ export async function authenticateSocket(
 
 const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
 
-/** Returns the pass for the request that a first visitor shows in place of one, or the refusal. */
+/** Issues a pass to a first-time visitor that sent a pass request with its upgrade, or returns the refusal. */
 async function firstPass(
   c: EdgeContext,
   presented: string,
@@ -124,7 +124,7 @@ async function firstPass(
   }
   const code = passCode(issued)
   if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
-  // The client makes its next request for a pass from this challenge.
+  // The refusal includes a fresh challenge, so that the client can retry without another round trip.
   return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
 }
 

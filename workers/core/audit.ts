@@ -20,9 +20,9 @@ import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
 import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
 
-/** Changes whose handler is still running. */
+/** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
-/** The times of the entries that cover reads, by action and address. It saves this isolate a call for each repeated read. */
+/** When each kind of read was last recorded, keyed by action and address. This saves an object call for every repeated read. */
 const recordedReads = new Map<string, number>()
 const RECORDED_READS_MAX = 256
 
@@ -51,7 +51,7 @@ export function addAuditDetails(c: EdgeContext, values: object): void {
   if (change !== undefined) change.details = { ...change.details, ...detailsOf(c, values) }
 }
 
-/** A middleware that adds the outcome to the entry of a change. If that fails, the entry stays without a status. */
+/** Middleware that adds the response status to a write request's entry. If that fails, the entry is left without a status. */
 export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   await next()
   const change = changes.get(c)
@@ -74,17 +74,17 @@ const AuditEntry = object({
   action: described('The method and route', text()),
   details: { type: 'object', additionalProperties: text() },
   address: nullable(text()),
-  status: nullable(described('The HTTP status of a change. Null for a read', count)),
+  status: nullable(described('The HTTP status of a write request, or null for a read', count)),
 })
 
 export const auditRoute: Route = {
-  summary: 'Show how the admin token was used',
+  summary: 'List the uses of the admin token',
   access: 'admin',
   priority: 'critical',
   query: { before: described('`atMs` of the last entry of the previous page', count) },
   answers: {
     200: json(
-      `Up to ${AUDIT_PAGE_MAX} entries, the newest first`,
+      `Up to ${AUDIT_PAGE_MAX} entries, newest first`,
       object({ entries: list(AuditEntry) }, 'Audit'),
     ),
   },

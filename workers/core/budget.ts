@@ -1,4 +1,4 @@
-// Decides who pays for what a request writes (protocol/core/edge/budget/machine.ts), and pays for it.
+// Charges the storage writes of a request to the caller's daily budget (see protocol/core/edge/budget/machine.ts).
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
@@ -7,8 +7,8 @@ import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 
 /**
- * Returns the user of a closed edge as a payer, or else the client's address. The hash is keyed, so nobody can choose a user id or an
- * address that shares the budget of another.
+ * Returns the budget to charge: the user's on a closed edge, and otherwise that of the client's address. The hash is keyed, so an attacker
+ * cannot choose a user id or address that shares someone else's budget.
  */
 export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   return payerOfRequest(c.req.raw, c.env, userId)

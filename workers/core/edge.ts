@@ -1,4 +1,7 @@
-// Makes the Worker of a list of features: their routes, and the checks that every request passes first.
+// Builds the Worker from a list of features.
+//
+// A request passes through early load shedding, the middleware that sets up its context and metrics, `REQUEST_CHECKS`, the in-flight limit,
+// and the checks that its route declares. Only then does the handler run. workers/README.md lists the errors of each stage.
 
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
@@ -50,7 +53,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     return exchange.response
   }
 
-  /** Gives handlers what they need, then checks the request. */
+  /** Fills in the request's context and starts measuring it. */
   const enter = (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     const current = problem === undefined ? settings(c.env) : undefined
@@ -109,8 +112,8 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
 }
 
 /**
- * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. So this does at startup what the first request
- * would have to: hono builds its router at the first match, and V8 compiles the parsers of the settings when they first run.
+ * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore do at startup the work that the
+ * first request would otherwise trigger: building hono's router and compiling the settings parsers.
  */
 function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   app.router.match('GET', '/')
@@ -133,17 +136,22 @@ function answerError(error: Error, c: EdgeContext): Response {
   if (error instanceof Unavailable)
     return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
   if (error instanceof Misconfigured) return refuse(c, 500, 'misconfigured', error.message)
-  return refuse(c, 500, 'internal', `the edge failed to answer; its log knows request ${c.get('requestId')}`)
+  return refuse(
+    c,
+    500,
+    'internal',
+    `the edge failed to handle the request; look in its log for request ${c.get('requestId')}`,
+  )
 }
 
-/** Gives each request an id. The response to an upgrade has no headers of ours, so its id is only in the log. */
+/** Gives each request an id. We cannot add headers to a WebSocket upgrade response, so its id appears only in the log. */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
   c.set('requestId', crypto.randomUUID())
   return next()
 }
 
-/** Returns a function that checks all settings. It returns a sentence about the first invalid setting. */
+/** Returns a function that validates all settings and describes the first problem, if there is one. */
 function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string | undefined {
   const table = Object.assign({}, ...features.map((feature) => feature.settings))
   return memoized(

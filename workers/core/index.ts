@@ -1,4 +1,4 @@
-// The core of the edge as a feature: rooms, passes, and what clients and operators ask the edge itself.
+// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the health and metrics routes.
 
 import { auditRoute } from './audit.ts'
 import type { EdgeFeature } from './feature.ts'
@@ -16,7 +16,9 @@ import { tunnelRoutes } from './tunnel/routes.ts'
 
 const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': 'public, max-age=300' }
 
-/** Returns the core and the given features. Some routes of the core describe all features. */
+/**
+ * Returns the core and the given features. The core needs the list because /health, /openapi.json and /v1/bootstrap cover every feature.
+ */
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
   // Features add middleware in this order, so it must not depend on how a bundler orders exports.
   const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
@@ -29,7 +31,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
     routes: {
       'GET /health': healthRoute([{ name: 'core', objects }, ...others]),
       'GET /openapi.json': {
-        summary: 'This document',
+        summary: 'Get this OpenAPI document',
         access: 'public',
         answers: { 200: json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
         handler: (c) => {

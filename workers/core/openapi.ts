@@ -1,4 +1,4 @@
-// Makes /openapi.json from the routes of all features.
+// Generates /openapi.json from the route declarations of all features.
 
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { EdgeFeature, Route } from './feature.ts'
@@ -17,11 +17,11 @@ import {
 type Json = Readonly<Record<string, unknown>>
 type Codes = Readonly<Record<number, readonly string[]>>
 
-const DESCRIPTION = `The edge of a Waypost network. Pages of any origin may use it (CORS). Each answer has an \`X-Request-Id\`. Each error is
-\`{ "error": { "code", "message", "retryAfterMs"? } }\`, with \`Retry-After\` if a time is given. When the edge has too much to do, it refuses less
-important requests first, with \`overloaded\`. WebSockets speak as protocol/core/wire/WIRE.md says.`
+const DESCRIPTION = `The edge of a Waypost network. Pages of any origin may use it (CORS). Every response has an \`X-Request-Id\`. Errors have the body
+\`{ "error": { "code", "message", "retryAfterMs"? } }\`, with \`Retry-After\` if a retry may succeed. Under overload, the edge refuses
+low-priority requests first, with \`overloaded\`. The WebSocket protocol is specified in protocol/core/wire/WIRE.md.`
 
-/** Errors of the checks that every request passes. */
+/** The errors that any route can return. */
 const COMMON_ERRORS: Codes = {
   400: ['malformed'],
   403: [
@@ -51,12 +51,13 @@ const SECURITY = {
     type: 'http',
     scheme: 'bearer',
     description:
-      'A pass from POST /v1/passes, or from a room or mailbox. On a closed edge, append a dot and the token in base64url. There, all routes of mail and the DHT need it',
+      'A pass from POST /v1/passes, or from a room or mailbox. On a closed edge, append a dot and the token in base64url. A closed edge requires it on all mail and DHT routes',
   },
   admin: {
     type: 'http',
     scheme: 'bearer',
-    description: 'The ADMIN_TOKEN of the deployment. Some routes need none if NETWORK_VIEW is `open`',
+    description:
+      'The ADMIN_TOKEN of the deployment. Read-only monitoring routes do not need it if NETWORK_VIEW is `open`',
   },
 }
 
@@ -64,14 +65,16 @@ const ErrorBody = object(
   {
     error: object({
       code: text(),
-      message: described('A sentence for developers', text()),
+      message: described('An explanation for developers', text()),
       retryAfterMs: optional(described('The same request may succeed after this time', count)),
     }),
   },
   'Error',
 )
 
-/** `strict` forbids fields that no schema has. Tests use it. Clients must accept new fields. */
+/**
+ * Builds the document. Tests set `strict` to forbid undeclared fields. The published document allows them, so that we can add fields later.
+ */
 export function openApiDocument(features: readonly EdgeFeature[], { strict = false } = {}): Json {
   const paths: Record<string, Record<string, Json>> = {}
   for (const { name, routes = {} } of features)
@@ -81,7 +84,7 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
       paths[path] = { ...paths[path], [method.toLowerCase()]: operationOf(at, name, route) }
     }
   const schemas: Record<string, unknown> = {}
-  /** A schema with a title stands in the components, and all others refer to it. */
+  /** Moves each schema that has a title into `components`, and leaves a reference in its place. */
   const refer = (_: string, value: unknown): unknown => {
     const { title, ...schema } = (value ?? {}) as { title?: unknown; additionalProperties?: unknown }
     if (!strict && schema.additionalProperties === false) delete schema.additionalProperties

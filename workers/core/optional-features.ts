@@ -1,7 +1,7 @@
-// Optional features are served only if a deployment asks for them, because each one adds ways for strangers to spend its money.
+// Optional features are served only if a deployment enables them, because each one adds ways for strangers to spend its money.
 //
-// There are two ways to ask. The setting FEATURES lists them, and `npx waypost deploy` then bundles only those. An application with its
-// own Worker bundles a feature itself, with `export * from 'waypost/edge/NAME'`, and needs no setting.
+// There are two ways to enable one. The setting FEATURES lists them, and `npx waypost deploy` then bundles only those. An application with
+// its own Worker bundles a feature itself, with `export * from 'waypost/edge/NAME'`, and needs no setting.
 //
 // The core has to know the paths of these features, so that it can name the missing line even if their code is not in the bundle.
 
@@ -14,7 +14,7 @@ interface OptionalFeature {
   readonly socketRefusal?: SocketRefusal
 }
 
-/** By the names of their folders. */
+/** Keyed by the name of the feature's folder. */
 export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
   agreement: { paths: /^\/v1\/agreements\// },
   ipfs: { paths: /^\/routing\// },
@@ -32,7 +32,7 @@ export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
 const NAMES = Object.keys(OPTIONAL_FEATURES)
 
 export const FEATURES = text<readonly string[]>(
-  `[optional features](guides/deploy.md#optional-features) to serve, separated by commas. \`*\`: all`,
+  `[Optional features](guides/deploy.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
   '',
   `must be * or some of ${NAMES.join(', ')}, separated by commas`,
   (given) => {

@@ -1,5 +1,6 @@
-// Refusals. Over HTTP each is { "error": { "code", "message", "retryAfterMs"? } } with its status. Over a WebSocket it is a frame and a
-// close code, because a browser cannot read the answer to an upgrade that failed.
+// Builds the responses with which the edge refuses a request. Over HTTP, a refusal is an error status with the body { "error": { "code",
+// "message", "retryAfterMs"? } }. Browsers cannot read the response to a failed WebSocket upgrade, so there we accept the socket, send the
+// reason in a frame, and close it.
 
 import type { Context } from 'hono'
 import { encode } from '../../protocol/core/wire/codec.ts'
@@ -28,7 +29,7 @@ export type ErrorStatus =
 export interface RefusalOptions {
   readonly retryAfterMs?: number
   readonly headers?: Readonly<Record<string, string>>
-  /** Follows the code in the close reason of a Waypost socket. */
+  /** Text to append to the code in the close reason of a Waypost socket. */
   readonly detail?: string
 }
 
@@ -39,7 +40,7 @@ export type HttpRefusal = readonly [
   options?: RefusalOptions,
 ]
 
-/** The codes that sockets get instead of codes that only HTTP has. */
+/** Maps error codes that exist only over HTTP to their closest equivalents on a socket. */
 const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'bad-name': 'bad-request',
   // On a socket, `malformed` is about a frame, and is not fatal.
@@ -58,8 +59,8 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
 }
 
 /**
- * How a route refuses a socket of another library. `status`: with an HTTP error. `close`: opens the socket and closes it with the
- * message. A function: the same, after the text frame that it makes of the message.
+ * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close` accepts the socket and closes it with
+ * the message. A function also closes it, but first sends the text frame that it builds from the message.
  */
 export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
 
@@ -86,14 +87,14 @@ export function isUpgrade(request: Request): boolean {
   return request.headers.get('Upgrade')?.toLowerCase() === 'websocket'
 }
 
-/** Answers of refuseUpgrade. They have the status of a successful upgrade. */
+/** Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
 const refusedUpgrades = new WeakMap<Response, RefusalCode>()
 export const wasRefused = (answer: Response) => refusedUpgrades.has(answer)
 export const socketRefusalOf = (answer: Response) => refusedUpgrades.get(answer)
 
 /**
- * Opens the socket, tells it the reason, and closes it. A browser fails a socket unless the answer has a subprotocol that it offered, so
- * the answer has the first one. `detail` follows the code in the close reason.
+ * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser would
+ * otherwise fail the connection. `detail` is appended to the code in the close reason.
  */
 export function refuseUpgrade(
   request: Request,
@@ -121,7 +122,7 @@ export class Misconfigured extends Error {
   override readonly name = 'Misconfigured'
 }
 
-/** A Durable Object did not answer in time, or is not asked for a while because it keeps failing. */
+/** Thrown when a Durable Object times out, or when its circuit breaker is open. */
 export class Unavailable extends Error {
   override readonly name = 'Unavailable'
   readonly retryAfterMs: number

@@ -1,10 +1,10 @@
-// The region of a request, as a location hint for Durable Objects. It is so coarse that other peers may see it.
+// Maps a request to a Durable Object location hint. The regions are coarse enough to be shared with other peers.
 
 import type { Region } from '../../protocol/core/edge/regions.ts'
 
 export { REGIONS } from '../../protocol/core/edge/regions.ts'
 
-/** The data that Cloudflare adds to a request. A local edge has none. */
+/** The location that Cloudflare attaches to a request. It is absent on a local edge. */
 interface Located {
   readonly cf?: { readonly continent?: unknown; readonly longitude?: unknown }
 }

@@ -1,8 +1,8 @@
-// Reads the bodies of requests, up to a maximum length.
+// Reads request bodies without ever buffering more than a maximum length.
 
 import { JSON_TYPE, OCTETS } from './schema.ts'
 
-/** Returns true for bytes, and for a body without a type, which browsers can send to another origin without a preflight. */
+/** Accepts binary bodies, and also bodies without a content type, which browsers can send cross-origin without a preflight. */
 export function isOctets(request: Request): boolean {
   const type = mediaType(request)
   return type === undefined || type === OCTETS

@@ -1,5 +1,5 @@
-// Schemas of request parameters and bodies. A schema is a plain JSON Schema, as OpenAPI 3.1 takes it, and carries its TypeScript type.
-// Making one costs nothing when the Worker starts. validation.ts holds requests to their schemas, and tests do that for answers.
+// Schemas for request parameters and bodies. Each is a plain JSON Schema, as OpenAPI 3.1 expects, that also carries its TypeScript type.
+// Building them adds nothing measurable to the Worker's startup. validation.ts checks requests against them, and tests check responses.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { PEER_ID_FORM } from '../../protocol/core/identity/peer-id.ts'
@@ -76,10 +76,10 @@ export const integer = (limits: {
 export const flag: Schema<boolean> = { type: 'boolean' }
 export const count = integer({ minimum: 0 })
 export const decimal: Schema<number> = { type: 'number', minimum: 0 }
-/** A time since 1970, or a duration. */
+/** A Unix timestamp or a duration, in milliseconds. */
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
-/** Exactly this many bytes in base64url. The unused bits of the last letter must be zero, so that each value has only one spelling. */
+/** Exactly this many bytes in base64url. The unused bits of the last character must be zero, so that each value has only one spelling. */
 export function base64urlOf(bytes: number): Schema<string> {
   const last = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
   return text({
@@ -111,7 +111,7 @@ export const OCTETS = 'application/octet-stream'
 
 export interface Body {
   readonly description: string
-  /** By media type. Undefined: bytes that no schema describes. */
+  /** The schema for each media type, or undefined for opaque bytes. */
   readonly content?: Readonly<Record<string, Schema | undefined>>
   readonly headers?: Readonly<Record<string, string>>
 }

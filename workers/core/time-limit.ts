@@ -1,4 +1,7 @@
-/** Resolves with undefined after `limitMs`. The call is not cancelled, and may still have its effect. */
+/**
+ * Runs a call with a timeout, and resolves to undefined if it takes longer than `limitMs`. The call is not cancelled and may still take
+ * effect.
+ */
 export async function within<T>(
   limitMs: number,
   ask: () => Promise<T>,

@@ -1,7 +1,7 @@
-// Holds a request to the schemas of its route, so that a handler only sees values that /openapi.json allows.
+// Validates a request against the schemas of its route, so that a handler only sees values that /openapi.json allows.
 //
-// Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another
-// object than the one that the caller's token was checked for, so these checks are part of access control.
+// Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another object than the one
+// that the caller's token was checked for, so these checks are part of access control.
 
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
@@ -76,7 +76,7 @@ function problemOfParameter(schema: Schema, values: readonly string[], name: str
   return problemOf(schema, schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value, name)
 }
 
-/** Returns a sentence about the first part of `value` that does not match the schema, or undefined if all of it does. */
+/** Describes the first part of `value` that does not match the schema, or returns undefined if it is valid. */
 function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
   const keywords = schema as Keywords
   const must = (isValid: boolean, expected: string) => (isValid ? undefined : `${name} must be ${expected}`)

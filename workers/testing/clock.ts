@@ -42,7 +42,7 @@ export const clock = {
     if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_KEPT) jumps.shift()
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
     for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
-    // The others never fire, because their request has ended or their object was reset.
+    // Any timers still due will never fire, because their request has ended or their object was reset.
     for (const [id] of due()) forget(id)
   },
 }

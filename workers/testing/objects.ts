@@ -23,7 +23,7 @@ export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHo
 type Instance = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 export type ObjectClass = new (ctx: DurableObjectState, env: object) => Instance
 
-/** By object id. */
+/** Keyed by object id. */
 export const objects = new Map<string, ObjectRecord>()
 /** The calls in progress, by the id that travels with each. */
 export const callsInProgress = new Map<string, Invocation>()

@@ -1,5 +1,5 @@
-// The file of a backup: gzip of lines of JSON. A header comes first, then the pages of each object in order, then an end mark.
-// gzip's checksum shows damage, and the end mark shows a file that was cut short.
+// A backup file is gzipped JSON Lines: a header, then the pages of each object in order, then an end marker. The gzip checksum detects
+// corruption, and the end marker detects truncation.
 
 import { once } from 'node:events'
 import { createReadStream, createWriteStream, renameSync, rmSync } from 'node:fs'
@@ -10,17 +10,17 @@ import { CommandError } from '../../command-error.ts'
 
 const HEADER = '{"waypostBackup":1}'
 const END = '{"end":true}'
-/** Most data is encrypted. Coding single bytes recovers what base64 added, and a search for repeats would only cost time. */
+/** Most of the data is encrypted. Huffman coding wins back the base64 overhead, while searching for repeats would only waste time. */
 const HUFFMAN_ONLY = 2
 
-/** An object that changed while it was read begins again with page 0. */
+/** One page in a backup file. If an object changed while it was being read, its pages start again from 0. */
 export interface FilePage extends StoredObject {
   readonly page: number
   readonly last: boolean
   readonly content: PageContent
 }
 
-/** An older file of this name stays until the new one is complete. */
+/** Writes a backup. An existing file at this path is replaced only when the new one is complete. */
 export async function writeBackup(path: string, pages: AsyncIterable<FilePage>): Promise<void> {
   const partial = `${path}.partial`
   async function* lines() {

@@ -14,7 +14,7 @@ const READS_MAX = 3
 export interface BackupCounts {
   objects: number
   rows: number
-  /** Objects whose pages show different moments. */
+  /** Objects that kept changing, so that their pages are not a consistent snapshot. */
   readonly changing: string[]
 }
 

@@ -1,4 +1,4 @@
-// The data of a drill. It is written and read through the routes that applications use.
+// The test data of a recovery drill, which is written and read through the same routes that applications use.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { request as httpRequest } from 'node:http'
@@ -21,9 +21,9 @@ const MAILBOXES = 10
 /** A mailbox stores messages that arrive together in one transaction. */
 const PUTS_PARALLEL = 32
 const PUT_TIMEOUT_MS = 20_000
-/** If a drill breaks off, its messages and records expire after this time. */
+/** If a drill is interrupted, its messages and records expire after this time. */
 const TTL_S = 6 * 3_600
-/** The comparison of rows covers all data. This much is also read as a user would. */
+/** The row comparison covers all data. In addition, this many mailboxes and records are read back the way a user would read them. */
 const MAILBOXES_READ = 2
 const RECORDS_READ = 100
 
@@ -69,7 +69,7 @@ export class DrillData {
     }
   }
 
-  /** Half of them are messages, and half are records. */
+  /** Writes `count` items, half of them messages and half DHT records. */
   async write(count: number): Promise<void> {
     await inParallel(
       Array(count).keys(),

@@ -13,7 +13,7 @@ import { DrillData } from './drill-data.ts'
 import { counted, inParallel, say, secondsSince } from './progress.ts'
 import { restoreFile } from './restore.ts'
 
-/** More would exceed the quota of the drill's mailboxes. */
+/** A larger drill would exceed the quota of its mailboxes. */
 const COUNT_MAX = 100_000
 
 export async function drill(edge: string | undefined, countText = '10000'): Promise<void> {

@@ -1,12 +1,12 @@
-// Output of long commands, and a pool for their requests.
+// Progress output for long-running commands, and a pool that runs their requests in parallel.
 
-/** Requests that run at once. */
+/** How many requests run concurrently. */
 export const PARALLEL = 8
 
 export const say = (line: string) =>
   void process.stdout.write(`${process.stdout.isTTY ? '\r\x1b[K' : ''}${line}\n`)
 
-/** Shows a line that the next one replaces. Only in a terminal. */
+/** Shows a progress line that the next output overwrites. Does nothing unless stdout is a terminal. */
 export function showProgress(line: string): void {
   if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line}`)
 }
@@ -16,7 +16,7 @@ export const secondsSince = (startMs: number) => `${((performance.now() - startM
 export const counted = (count: number, noun: string) =>
   `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`
 
-/** Stops at the first error. */
+/** Runs `work` on the items with limited concurrency, and stops at the first error. */
 export async function inParallel<Item>(
   items: AsyncIterable<Item> | Iterable<Item>,
   work: (item: Item) => Promise<unknown>,

@@ -1,4 +1,4 @@
-// `npx waypost restore`: writes a backup into an edge, or sets all objects back to a time.
+// `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in time.
 
 import { type Outcome, storeOf } from '../../../protocol/admin/recovery/pages.ts'
 import { AdminApi } from '../../admin-api.ts'
@@ -76,7 +76,7 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   let done = 0
   await inParallel(objects, async (object) => {
     await api.request('POST', STORAGE, { ...object, at }).catch((error: Error) => {
-      // One object that cannot go back must not stop the others halfway.
+      // One object that cannot be rolled back must not leave the others half done.
       if (!error.message.includes('the object refused')) throw error
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })

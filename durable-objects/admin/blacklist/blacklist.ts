@@ -116,7 +116,7 @@ export class Blacklist implements BlacklistService {
   }
 }
 
-/** The version is random, because a counter would repeat after a restore. */
+/** The version is random, because a counter could repeat a value after a restore. */
 function listOf(listings: readonly Listing[]): ListedPeers {
   return { version: crypto.randomUUID(), peers: listings.map(({ id, untilMs }) => ({ id, untilMs })) }
 }

@@ -1,4 +1,4 @@
-// Stores whether the deployment is drained.
+// The Bookkeeper service that stores whether the deployment is being drained.
 
 import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
@@ -18,7 +18,7 @@ export class DrainSwitch {
     return atMs === undefined ? undefined : Math.max(0, atMs - Date.now())
   }
 
-  /** A second call keeps the time of the first. */
+  /** Starts draining. Calling this again does not postpone the time at which clients leave. */
   drain(): number | undefined {
     if (this.leaveInMs() === undefined) this.#kv.put(LEAVE_AT, Date.now() + DRAIN_NOTICE_MS)
     return this.leaveInMs()

@@ -16,8 +16,8 @@ import { migrations } from './migrations/index.ts'
 import { hasData, OWN_PREFIX } from './reader.ts'
 import { objects } from './schema.ts'
 
-// Enters an object into the catalog when it first stores something, and marks it there when it is deleted. If the catalog does not
-// answer, the object tries again at its next write or start.
+// `CatalogEntry` registers an object in the catalog on its first write, and marks it there when it is deleted. If the catalog is
+// unreachable, the object retries on its next write or restart.
 
 const LISTED_KEY = `${OWN_PREFIX}listed`
 
@@ -39,7 +39,7 @@ export class CatalogEntry implements StorageListener {
     listenToStorage(storage, this)
   }
 
-  /** Enters a restored object again, because the catalog may know it as deleted. Resolves to false if that fails. */
+  /** Registers a restored object again, because the catalog may have it marked as deleted. Resolves to false if that fails. */
   async renew(): Promise<boolean> {
     if (!hasData(this.#ctx.storage)) return true
     if (this.#state !== 'asking') this.#enter()
@@ -67,7 +67,7 @@ export class CatalogEntry implements StorageListener {
     this.#state = 'unlisted'
   }
 
-  /** One call follows another, so that the catalog gets them in order. */
+  /** Calls are chained so that the catalog receives them in order. */
   #notify(isDeleted: boolean, done: (isNoted: boolean) => void): void {
     const noted = this.settled.then(() => this.#note(isDeleted))
     this.settled = noted.then(() => done(true)).catch(() => done(false))

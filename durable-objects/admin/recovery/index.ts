@@ -1,4 +1,5 @@
-// Backups, as a part of each object that stores something. An object restarts after its storage was replaced, because its memory is stale.
+// The part of the backup feature that runs inside each object that stores data. After its storage has been replaced, an object restarts to
+// discard its stale memory.
 
 import {
   BACKED_UP,
@@ -13,7 +14,7 @@ import { BackupCatalog, CatalogEntry } from './catalog.ts'
 import { hasData, readPage } from './reader.ts'
 import { RESTORE_KEY, writePage } from './writer.ts'
 
-/** By class. */
+/** Caches the binding of each class. */
 const bindings = new WeakMap<object, string | undefined>()
 
 export const recovery: ObjectFeature = {
@@ -29,7 +30,7 @@ export const recovery: ObjectFeature = {
   },
 }
 
-/** The name of the class cannot be used, because a deploy shortens it. */
+/** Finds an object's binding from its id. The class name cannot be used, because deploys minify it. */
 function bindingOf(id: DurableObjectId, name: string, env: object): string | undefined {
   const isNamespace = (value: unknown): value is DurableObjectNamespace =>
     Object.prototype.toString.call(value) === '[object DurableObjectNamespace]'
@@ -73,7 +74,7 @@ class Recovery implements ObjectPart {
 
   #write(write: PageWrite): string | Promise<undefined> {
     const { storage } = this.#ctx
-    // The last page comes again if its answer was lost. Newer data must survive that.
+    // The client resends the last page if our response was lost, and that must not overwrite newer data.
     if (storage.kv.get(RESTORE_KEY) === write.restore) return 'restored'
     try {
       const { outcome, alarmAtMs } = writePage(storage, write)

@@ -3,9 +3,9 @@
 import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/pages.ts'
 import { fromJson, toJson } from './values.ts'
 
-/** Keys and tables of this feature begin with it, and are in no backup. */
+/** The prefix of this feature's own keys and tables, which are excluded from backups. */
 export const OWN_PREFIX = '_recovery_'
-/** The position of the key-value storage among the tables. */
+/** The pseudo table name that stands for key-value storage in a cursor. */
 const ENTRIES = ''
 
 const SCHEMA = `SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL
@@ -27,7 +27,7 @@ export function hasData(storage: DurableObjectStorage): boolean {
   return !itemsAfter(storage, undefined).next().done
 }
 
-/** Returns the JSON of a `Page`. It is built from the texts of its rows, because their length decides where it ends. */
+/** Returns a `Page` as JSON. Rows are serialized one at a time, because their total length decides where the page ends. */
 export function readPage(
   storage: DurableObjectStorage,
   cursor: string | undefined,

@@ -1,4 +1,5 @@
-// Writes stored values as JSON, and reads them back. An object in that JSON has one field, which names the type of its value.
+// Converts stored values to JSON and back. Values that JSON cannot represent become an object with one field, whose name is the value's
+// type.
 
 interface NativeBase64 {
   toBase64(): string

@@ -1,5 +1,5 @@
-// Writes the pages of a backup into any object. Pages wait in a table of their own, and the last one replaces all data in one
-// transaction. So a restore that breaks off changes nothing. That table has no migrations, because it exists only during a restore.
+// Restores a backup into an object. Pages are staged in a temporary table, and the last page replaces all data in one transaction, so an
+// interrupted restore changes nothing. The staging table has no migrations because it exists only during a restore.
 
 import {
   type Outcome,
@@ -19,7 +19,7 @@ export interface Written {
   readonly alarmAtMs?: number | null | undefined
 }
 
-/** Throws if a page is invalid or out of order. Then nothing has changed. */
+/** Stages or applies one page. If the page is invalid or out of order, this throws and changes nothing. */
 export function writePage(storage: DurableObjectStorage, write: PageWrite): Written {
   const { sql } = storage
   const { restore, number, bytes } = write
@@ -58,7 +58,10 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   })
 }
 
-/** A page may come twice, if its answer was lost. */
+/**
+ * Checks that the previous page is staged, and discards any earlier copy of this one, since a client resends a page if our response was
+ * lost.
+ */
 function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
   sql.exec(STAGE_TABLE)
   const before = sql.exec(`SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`, restore, number - 1)

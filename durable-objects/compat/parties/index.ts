@@ -10,14 +10,10 @@ import type { ObjectFeature } from '../../core/feature.ts'
 import type { SocketSettings, Tags } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'
 
-// Wraps the handlers of a `partyserver` object, so that each frame from and to its sockets passes the limits of `CompatSockets`.
-
-// The default limits of a PartyKit room. Its class can replace single ones with `static socketLimits`.
-
 const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,
   frameLengthMax: MIB,
-  // A game may send a frame for each picture.
+  // A game may send a message for every rendered frame.
   frames: { perSecond: 200, burst: 2_000 },
   bytes: { perSecond: MIB, burst: 8 * MIB },
   // The application must not lose a message without notice.

@@ -34,7 +34,7 @@ import {
   type SocketSettings,
 } from '../../core/sockets.ts'
 
-// Keeps the ids of disconnected clients for their owners, so that an attacker cannot take them after a crash or a forced close.
+// `Reservations` holds the id of a disconnected client for its owner, so that an attacker cannot take it after a crash or a forced close.
 
 interface Reservation {
   readonly owner: string
@@ -71,7 +71,7 @@ class Reservations {
     this.#stored.delete(id)
   }
 
-  /** Deletes expired reservations, and sets an end for those whose sockets were lost in a crash. */
+  /** Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a crash. */
   #sweep(): void {
     this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
     for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
@@ -99,7 +99,7 @@ interface Claim {
   readonly isPaid: boolean
 }
 
-/** A reservation is written, given an end, and deleted. */
+/** Each reservation writes three rows: when it is created, when it gets an expiry time, and when it is deleted. */
 const RESERVATION_COST = { rows: 3, bytes: 0, keptDays: 1 }
 
 export class PeerjsShard extends SocketObject<Bindings> {
@@ -149,7 +149,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     return signal && this.#forward(signal)
   }
 
-  /** Takes a signal for an id of this shard. */
+  /** Delivers a signal to an id that belongs to this shard, or queues it if that peer is not connected. */
   deliver(signal: PeerjsSignal): Delivery {
     const socket = this.#socketOf.get(signal.dst)
     if (socket !== undefined && this.sockets.send(socket, signal.text)) return 'sent'
@@ -162,7 +162,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
     return 'waiting'
   }
 
-  /** Forgets the waiting signals from one peer to another. Returns false if there were none, because the peer has come. */
+  /**
+   * Forgets the waiting signals from one peer to another. Returns false if there were none, because the peer has connected in the meantime.
+   */
   withdraw(src: string, dst: string): boolean {
     const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
     const wasWaiting = [...this.#waiting.keys()].some(isOfPair)
@@ -181,8 +183,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * A reloaded page has a new token. So an id that the application chose is free after a broken connection too.
-   * It is kept only if the edge closed the socket, which an attacker can provoke.
+   * Releases or reserves the id of a client that has left. A reloaded page has a new token, so an id that the application chose must be
+   * free again even after a broken connection. Such an id is reserved only if the edge closed the socket, which an attacker can provoke.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
@@ -228,7 +230,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)
   }
 
-  /** Calls the shard of an id. If that fails, its peer counts as unavailable. */
+  /** Calls the shard that owns an id. If the call fails, the peer is treated as unavailable. */
   async #callShard<Result>(
     id: string,
     call: (shard: Shard) => Promise<Result> | Result,

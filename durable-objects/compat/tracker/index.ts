@@ -57,7 +57,7 @@ export class Tracker extends SocketObject<Bindings> {
   }
   #swarms = new Swarms(this.#send)
   #rebuildAtMs = 0
-  /** Requests wait for this in the order of their arrival. */
+  /** The rebuild in progress, if any. Requests wait for it in the order in which they arrived. */
   #rebuilding: Promise<void> | undefined
 
   constructor(ctx: DurableObjectState, env: Bindings) {
@@ -87,7 +87,7 @@ export class Tracker extends SocketObject<Bindings> {
     return this.#request(saved.id, request)
   }
 
-  /** Takes a request for a swarm of this object. */
+  /** Handles a request for a swarm that this object owns. */
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
     const rebuilding = this.#rebuildIfDue()
     if (rebuilding !== undefined) return rebuilding.then(() => this.#swarms.receive(from, request))
@@ -100,7 +100,7 @@ export class Tracker extends SocketObject<Bindings> {
     return hashes.map((hash) => [hash, this.#swarms.counts(hash)])
   }
 
-  /** Returns the sockets of this object that are in swarms of that object. */
+  /** Returns this object's sockets that are members of swarms owned by the given shard. */
   membersFor(shard: number): Members {
     return [...this.#socketOf].flatMap(([id, socket]) => {
       const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
@@ -136,7 +136,7 @@ export class Tracker extends SocketObject<Bindings> {
   #rebuildIfDue(): Promise<void> | undefined {
     if (Date.now() < this.#rebuildAtMs) return this.#rebuilding
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
-    // The calls begin after this returns, because closing a silent socket makes a request.
+    // The calls are deferred until this method has returned, because closing a silent socket triggers another request.
     const calls = Array.from({ length: this.#shardCount }, async (_, at) => {
       await undefined
       return this.#shards.call(at, (shard) => shard.membersFor(this.#shards.index))

@@ -37,7 +37,7 @@ export class Expiry {
     this.#storage.kv.delete(USED_AT)
   }
 
-  /** Call it at the alarm. It reads the setting each time, so a longer time also protects stored documents. */
+  /** Call this when the alarm fires. The setting is read each time, so raising it also protects documents that are already stored. */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
     const days = this.#idleDays
@@ -50,7 +50,7 @@ export class Expiry {
     return false
   }
 
-  /** The alarm looks tomorrow whether a client is still connected. */
+  /** Records a use, and sets an alarm for tomorrow to check whether a client is still connected. */
   #recordUse(): void {
     this.#storage.kv.put(USED_AT, Date.now())
     void this.#storage.setAlarm(Date.now() + DAY_MS)

@@ -72,7 +72,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   protected accept(newcomer: Newcomer): Answer {
     return this.sockets.accept(newcomer, (socket) => {
-      // Only the sockets of a closed edge have an end. Opening an empty document must write nothing.
+      // Only sockets on a closed edge have an expiry time. Opening an empty document must not write anything.
       if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
       else if (!this.#document.isEmpty) this.#expiry.start()
       this.#requestDifference(socket)

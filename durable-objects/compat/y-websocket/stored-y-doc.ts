@@ -11,16 +11,16 @@ import { migrations } from './migrations/index.ts'
 import { updates } from './schema.ts'
 import { weightOf } from './weight.ts'
 
-/** A heavier result of compaction refuses the update. The gap to the limit above keeps compaction rare. */
+/** An update is refused if the compacted document would weigh more than this. The gap to `DOCUMENT_WEIGHT_MAX` keeps compaction rare. */
 const SNAPSHOT_WEIGHT_MAX = 20 * MIB
-/** Stored updates at which the document is compacted. */
+/** The document is compacted once it has this many stored updates. */
 const UPDATES_MAX = 500
 /** A row of SQLite holds 2 MB on the platform. A longer update takes several rows. */
 const UPDATE_ROW_BYTES_MAX = MIB
 /** A change is merged into the last row while both fit this size. That costs one written row, and leaves none to delete. */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
-// The updates of a Yjs document in SQLite. A room stores nothing until its first update.
+// `UpdateLog` stores a document's updates in SQLite. A room stores nothing until its first update.
 
 class UpdateLog {
   readonly #storage: DurableObjectStorage
@@ -97,7 +97,7 @@ class UpdateLog {
 interface Applied {
   /** The part of the updates that was new. */
   readonly change: Uint8Array | undefined
-  /** A part was dropped, because it builds on edits that the document lacks. */
+  /** True if part of an update was dropped because it builds on edits that the document lacks. */
   readonly hasGap: boolean
 }
 

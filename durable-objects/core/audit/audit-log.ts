@@ -1,4 +1,4 @@
-// The Bookkeeper service that stores the audit log of the deployment. It is in no backup, so no restore can overwrite it.
+// The Bookkeeper service that stores the audit log of the deployment. It is excluded from backups, so that a restore cannot overwrite it.
 
 import { and, desc, eq, gt, lt, max, sql } from 'drizzle-orm'
 import {

@@ -1,12 +1,12 @@
-// The copies of blacklists that a Worker or Durable Object keeps in memory. The caller fetches the lists. A copy says when that is
-// necessary, and whether a peer is banned.
+// In-memory copies of blacklists, used by the Worker and by Durable Objects. A copy knows which peers are banned and when it needs
+// refreshing, but the caller does the fetching.
 
 import { type BookkeeperEnv, bookkeeper } from '../../core/edge/bookkeeper.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
 
-/** Copies that an isolate keeps, each up to 4,096 × 80 bytes and mostly empty. Above it, the cache is cleared. */
+/** How many networks' lists an isolate caches before it clears the cache. Most lists are empty, and the largest is 4,096 × 80 bytes. */
 export const COPIES_MAX = 256
 
 export const blacklistClient = (env: BookkeeperEnv, network: string) =>
@@ -59,7 +59,7 @@ export class BlacklistCache {
   }
 }
 
-/** Returns the wait for a refusal on a socket, or 0 if the listing has no end. The field has 32 bits, so it holds 49 days. */
+/** Returns the retry delay for a refused socket, or 0 for a permanent ban. The wire field has 32 bits, which is 49 days. */
 export function retryAfterMsOf(untilMs: number | null, nowMs: number): number {
   return untilMs === null ? 0 : Math.min(Math.max(1, Math.ceil(untilMs - nowMs)), 2 ** 32 - 1)
 }

@@ -1,14 +1,17 @@
-// Limits of the blacklist: when a peer is listed, for how long, what is stored, and how soon Workers and objects notice.
+// Blacklist limits that are shared by several files.
 
-/** A peer is listed at this weight: one flood, six forgeries, or fifty malformed frames within minutes. Honest clients never reach it. */
+/** A peer is banned when its offences reach this weight: one flood, six forgeries, or fifty malformed frames within a few minutes. */
 export const OFFENCE_LISTED_AT = 10
 
-/** Automatic bans that a network stores, times `BUDGET_SCALE`. Each writes up to four rows. Above: they are kept only in memory. */
+/**
+ * The rate at which automatic bans are written to storage, multiplied by `BUDGET_SCALE`. Each writes up to four rows. Further bans are kept
+ * only in memory.
+ */
 export const STORED_BANS = { perSecond: 1 / 1_800, burst: 30 } as const
 /** The latest time that a `Date` can hold. A listing without an end has `null` instead. */
 export const LISTING_UNTIL_MS_MAX = 8_640_000_000_000_000
 
-/** A join, a busy object and a banned peer refresh a copy of the list that is older than this. */
+/** A copy of the list that is older than this is refreshed when a peer joins, when the object is busy, or when a banned peer connects. */
 export const COPY_FRESH_MS = 30_000
 /** Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore costs at most 12 requests an hour. */
 export const COPY_QUIET_MS = 300_000

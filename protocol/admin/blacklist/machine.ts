@@ -1,9 +1,13 @@
-// The blacklist of one registry: offenders, listings, and when each listing ends.
+// The state machine behind a network's blacklist. Offences add to a peer's weight, which decays over time. When the weight reaches a
+// threshold, the peer is banned ("listed") and gets a strike.
 //
-// Invariants
-// 1. Offences never change a listing by an administrator. Such a listing is never deleted to make room.
-// 2. Each further listing lasts longer. Each day without one makes the next a step shorter.
-// 3. Only peers that have been listed are stored on disk. An offence alone writes nothing.
+// Invariants:
+//
+// 1. Offences never change a ban that an administrator set, and such a ban is never evicted to make room.
+//
+// 2. Each ban lasts longer than the previous one. Each day without a ban makes the next one a step shorter.
+//
+// 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -17,16 +21,14 @@ import {
   weightOf,
 } from './offences.ts'
 
-/** The weight of a peer halves in this time. So a bug that strikes now and then never adds up to a listing. */
+/** A peer's offence weight halves in this time, so an occasional bug never adds up to a ban. */
 export const OFFENCE_HALF_LIFE_MS = 600_000
-/** How long the first listing of a peer lasts, the second, and so on. The last value is for all later ones. */
+/** The lengths of a peer's first, second and later bans. The last value applies to all further bans. */
 export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
-/** Each period of this length without a new listing forgives one strike. The next listing is then a step shorter. */
+/** Each period of this length without a new ban forgives one strike, which makes the next ban one step shorter. */
 const LISTING_FORGIVEN_MS = 86_400_000
-/** Offenders that a network stores, listed or not: 4,096 × 200 bytes. Above it, peers without a listing are forgotten first. */
+/** How many offenders a network remembers, at about 200 bytes each. Beyond that, peers that are not banned are forgotten first. */
 const OFFENDERS_KNOWN_MAX = 4_096
-
-// Types of the blacklist: listings, the terms an administrator sets, and the service that stores them.
 
 /** An entry of the blacklist, as administrators see it. */
 export interface Listing {
@@ -34,18 +36,18 @@ export interface Listing {
   readonly reason: Offence | 'admin'
   readonly source: 'automatic' | 'admin'
   readonly sinceMs: number
-  /** Null: until an administrator removes it. */
+  /** When the ban ends, or null if it lasts until an administrator removes it. */
   readonly untilMs: number | null
   readonly offences: OffenceCounts
   readonly note?: string
 }
 
-/** The record of one peer in a registry. It is on disk once the peer has been listed. */
+/** What the blacklist knows about one peer. It is stored on disk once the peer has been banned. */
 export interface Offender {
   readonly id: PeerId
   /** The latest listing. It may have ended. */
   readonly listing: Listing | undefined
-  /** Automatic listings, without those that were forgiven. */
+  /** The number of automatic bans, minus those that have been forgiven. */
   readonly strikes: number
   readonly struckAtMs: number
   readonly weight: number
@@ -69,7 +71,7 @@ export type BlacklistEffect =
   | { readonly kind: 'listed'; readonly listing: Listing }
   | { readonly kind: 'unlisted'; readonly id: PeerId }
   | { readonly kind: 'notListed'; readonly id: PeerId }
-  /** The listing is refused, because administrators have listed as many peers as the registry can store. */
+  /** The listing is refused, because administrators have listed as many peers as the blacklist can store. */
   | { readonly kind: 'full' }
   /** Store this record on disk, in place of the old one. */
   | { readonly kind: 'keep'; readonly offender: Offender }
@@ -101,7 +103,7 @@ export interface BlacklistService {
 export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect> {
   /** No timer is needed, because readers compare `untilMs` with the current time. */
   readonly wakeAtMs = undefined
-  /** The least recently updated first. */
+  /** Ordered from least to most recently updated. */
   readonly #known = new Map<PeerId, Offender>()
   readonly #sizeMax: number
 
@@ -146,7 +148,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       untilMs: nowMs + termMs(strikes),
       offences,
     }
-    // The listing settles these offences. The next one needs new offences.
+    // The ban settles these offences, so another ban requires new ones.
     const struck = { ...noted, listing, strikes: strikes + 1, struckAtMs: nowMs, weight: 0, offences: {} }
     return [{ kind: 'listed', listing }, ...this.#set(struck, true, nowMs)]
   }
@@ -161,7 +163,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     return [{ kind: 'listed', listing }, ...this.#set({ ...before, listing }, true, nowMs)]
   }
 
-  /** Also deletes the weight and the strikes of the peer, so that it starts anew. */
+  /** Lifts a ban, and also clears the peer's weight and strikes so that it gets a fresh start. */
   #unlist(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
     if (inForce(this.#known.get(id), nowMs) === undefined) return [{ kind: 'notListed', id }]
     this.#known.delete(id)
@@ -178,7 +180,10 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     return [...stored, ...this.#makeRoom(nowMs)]
   }
 
-  /** Forgets one peer: one without strikes, else one without a listing, else one that is listed automatically. Of equals, the oldest. */
+  /**
+   * Evicts one peer if the table is full. Peers without strikes go first, then those not currently banned, then those banned automatically.
+   * Ties go to the oldest.
+   */
   #makeRoom(nowMs: number): readonly BlacklistEffect[] {
     if (this.#known.size <= this.#sizeMax) return []
     const rank = (one: Offender) => {
@@ -213,7 +218,7 @@ function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number
   return weight * 2 ** (-Math.max(0, nowMs - weighedAtMs) / OFFENCE_HALF_LIFE_MS)
 }
 
-/** Subtracts one strike for each day since the last. */
+/** Returns the peer's strikes, minus one for each full day since the last. */
 function strikesLeft({ strikes, struckAtMs }: Offender, nowMs: number): number {
   return Math.max(0, strikes - Math.floor(Math.max(0, nowMs - struckAtMs) / LISTING_FORGIVEN_MS))
 }

@@ -1,5 +1,5 @@
-// Defines the offences, and counts them for each peer. Only messages that a peer sent with its own pass or over its
-// own socket count. So no peer can be blamed for another.
+// Defines the offences and counts them per peer. Only messages that a peer sent with its own pass or over its own socket count, so no peer
+// can be blamed for another's actions.
 
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
@@ -10,12 +10,12 @@ export const OFFENCE_WEIGHTS = {
   malformed: 0.25,
   unexpected: 0.25,
   'too-large': 0.25,
-  // A thousand refused writes lead to a listing. An honest client stops when its quota is full.
+  // It takes a thousand refused writes to be banned. An honest client stops when its quota is full.
   'over-quota': 0.01,
 } as const
-/** An object reports a peer at this weight. A listing takes at most four reports, and a single malformed frame causes none. */
+/** An object reports a peer once its offences reach this weight. A ban takes at most four reports, and one malformed frame causes none. */
 export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
-/** Peers whose offences an object counts. Above it, the peer with the oldest last offence is forgotten. */
+/** How many peers an object tracks offences for. Beyond that, it forgets the peer whose last offence is oldest. */
 export const OFFENDERS_COUNTED_MAX = 1_024
 
 export const OFFENCES = [
@@ -58,7 +58,7 @@ export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCou
   return sum
 }
 
-/** Gathers the offences of each peer until they are worth a report. So a single mistake is never reported. */
+/** Accumulates each peer's offences until they are worth reporting, so that a single mistake is never reported. */
 export class OffenceCounter {
   readonly #peers = new Map<PeerId, OffenceCounts>()
 

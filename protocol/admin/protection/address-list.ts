@@ -1,9 +1,9 @@
-// The setting ADDRESSES: ranges of IPv4 and IPv6 addresses that are allowed or denied.
+// Parses and applies the ADDRESSES setting, which allows or denies ranges of IPv4 and IPv6 addresses.
 
 import { type Allowed, parseAllowed } from '../../core/edge/settings/filter-lists.ts'
 
 interface Range {
-  /** The bits that addresses of the range may differ in. */
+  /** The number of low bits that vary within the range. */
   readonly freeBits: bigint
   readonly prefix: bigint
 }
@@ -13,10 +13,10 @@ export interface AddressList {
   readonly ranges: readonly Range[]
 }
 
-/** IPv4 addresses are the range ::ffff:0:0/96 of IPv6. */
+/** IPv4 addresses are mapped into the IPv6 range ::ffff:0:0/96. */
 const IPV4_BASE = 0xffff_0000_0000n
 
-/** Returns undefined for invalid ranges, and for a mixture of allowed and denied ones. */
+/** Returns undefined if a range is invalid, or if allowed and denied ranges are mixed. */
 export function parseAddressList(text: string): AddressList | undefined {
   const list = parseAllowed(text, (name) => parseRange(name) !== undefined)
   return list && { kind: list.kind, ranges: [...list.names].flatMap((name) => parseRange(name) ?? []) }

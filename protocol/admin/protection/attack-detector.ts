@@ -1,18 +1,21 @@
-// Finds attacks among the requests of one isolate. An attack is a pattern with many requests, nearly all of them refused.
-// It must first solve the hardest proofs of work, and is then blocked.
+// Detects attacks among one isolate's requests. Requests are grouped into patterns by route and client fingerprint. A pattern is an attack
+// if it has many requests and nearly all of them are refused. Its clients must first do the hardest proof of work, and are blocked if the
+// attack continues.
 
 import { ATTACK_BLOCK_MS, PATTERNS_MAX } from './limits.ts'
 
 const ATTACK_WINDOW_MS = 10_000
-/** The share of these requests that must have been refused. */
+/** A pattern counts as an attack only if at least this share of its requests was refused. */
 const ATTACK_REFUSED_SHARE = 0.9
-/** One address counts for at most this share of those requests. So a few addresses cannot raise the price for others. */
+/**
+ * One address contributes at most this share of the threshold, so that a few addresses cannot raise the proof of work for everyone else.
+ */
 const ATTACK_SOURCE_SHARE = 0.05
-/** Addresses that are counted for each pattern. Further ones always count. */
+/** How many addresses are tracked per pattern. Requests from further addresses always count in full. */
 const SOURCES_MAX = 256
-/** An attack must solve the hardest proofs of work for this long. If it still goes on, it is blocked. */
+/** How long an attack is answered with the hardest proof of work before it is blocked. */
 const ATTACK_WORK_PHASE_MS = 60_000
-/** An attack that is not blocked ends after this time without a full window. */
+/** An attack that has not been blocked ends when it stays below the threshold for this long. */
 const ATTACK_QUIET_MS = 30_000
 
 export interface Pattern {
@@ -25,14 +28,17 @@ export interface Attack extends Pattern {
   readonly sinceMs: number
   untilMs: number
   isBlocked: boolean
-  /** It comes from few addresses. Their own limits stop it, so users with the same pattern pay nothing. */
+  /**
+   * Set if the attack comes from only a few addresses. Their own rate limits stop it, so other users with the same pattern are not
+   * penalized.
+   */
   readonly isNarrow?: true
 }
 
 interface Tally {
   requests: number
   refused: number
-  /** Refused requests by source, and their sum with each source limited to its share. */
+  /** Refused requests per source address. `spread` is their sum, with each source capped at its share. */
   readonly sources: Map<string, number>
   spread: number
   /** The weight of the tally that this one replaced. It protects a new pattern from being replaced next. */
@@ -83,7 +89,7 @@ export class AttackDetector {
     return attack
   }
 
-  /** Returns for how long the pattern is blocked. 0: it is not. */
+  /** Returns how many more milliseconds the pattern is blocked for, or 0 if it is not blocked. */
   blockedForMs(pattern: Pattern, nowMs: number): number {
     const attack = this.#active(keyOf(pattern), nowMs)
     return attack?.isBlocked ? attack.untilMs - nowMs : 0
@@ -112,7 +118,7 @@ export class AttackDetector {
     for (const [key, { untilMs }] of this.#attacks) if (untilMs <= nowMs) this.#attacks.delete(key)
   }
 
-  /** The algorithm Space-Saving: a pattern with more than a 64th of all requests is never replaced. */
+  /** Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than 1/64 of all requests. */
   #add(key: string): Tally {
     let inherited = 0
     if (this.#tallies.size >= PATTERNS_MAX) {

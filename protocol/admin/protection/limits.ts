@@ -1,9 +1,9 @@
-// Limits and settings of the protection: the cap on connections, and attack patterns.
+// The settings and shared limits of the attack detector and the connection cap.
 
 import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
 import { parseAddressList } from './address-list.ts'
 
-/** Patterns that an isolate counts, and attacks that it remembers. Above: the least busy pattern is replaced. */
+/** How many patterns and attacks an isolate tracks. Beyond that, the least busy pattern is replaced. */
 export const PATTERNS_MAX = 64
 export const ATTACK_BLOCK_MS = 600_000
 
@@ -12,17 +12,17 @@ export const SUM_EVERY_MS = 10_000
 
 export const PROTECTION_SETTINGS = {
   CONNECTIONS_MAX: integer(
-    'members of all rooms of one network. Above: peers without a pass get `edge-busy`. An alert comes at 80 %. 0: no cap',
+    'Cap on the members of all rooms in a network. Above it, peers without a pass get `edge-busy`. An alert is sent at 80%. 0 disables the cap',
     { default: 0, min: 0, max: 100_000_000 },
   ),
   ADDRESSES: text(
-    'allowed addresses and ranges, with commas between: `192.0.2.0/24,2001:db8::/32`. With `!` before each: denied ones. Empty: all',
+    'IP addresses and ranges to allow, separated by commas, such as `192.0.2.0/24,2001:db8::/32`. Prefix each with `!` to deny them instead',
     '',
-    'must be addresses or ranges like 192.0.2.0/24, with commas between, all of them or none with ! before it',
+    'must be addresses or ranges like 192.0.2.0/24, separated by commas, with ! before either all of them or none',
     parseAddressList,
   ),
   ATTACK_SENSITIVITY: oneOf(
-    'similar requests in 10 s that are an attack if 90 % of them are refused. `high`: 100. `medium`: 500. `low`: 2,000. `off`: never',
+    'How many similar requests in 10 s count as an attack when 90% of them are refused: 100 (`high`), 500 (`medium`) or 2,000 (`low`). `off` disables detection',
     ['high', 'medium', 'low', 'off'],
     'medium',
   ),

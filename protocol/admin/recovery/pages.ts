@@ -1,9 +1,7 @@
-// The format of backups. The storage of an object is a sequence of pages, whatever its class and its tables.
+// The backup format and its limits. Whatever its class and tables, an object's storage is backed up as a sequence of pages.
 
 import { MIB } from '../../core/base/units.ts'
 import { parseBookkeeperName } from '../../core/edge/bookkeeper.ts'
-
-// Limits of backups, and what they contain.
 
 /**
  * The stores that backups read and restores write: classes by their binding, and Bookkeeper services by their name. A test fails if a
@@ -18,27 +16,27 @@ export const BACKED_UP: readonly string[] = [
   'blacklist',
 ]
 
-/** Objects in one answer of the catalog. */
+/** The maximum number of objects in one page of the catalog. */
 export const CATALOG_PAGE_MAX = 1_000
-/** Cloudflare can restore an object to any time of this period. So the catalog keeps deleted objects that long. */
+/** Cloudflare can restore an object to any point within this period, so the catalog remembers deleted objects for that long. */
 export const TIME_TRAVEL_MS = 30 * 86_400_000
 
 /** A page ends with the row that takes it above this length. */
 export const PAGE_LENGTH = 4 * MIB
-/** A row has at most 2 MB, which JSON can make six times as long. */
+/** The maximum size of a page. A row holds up to 2 MB, and JSON escaping can make it six times as long. */
 export const PAGE_BYTES_MAX = 24 * MIB
-/** Rows of one query. */
+/** How many rows one query reads. */
 export const PAGE_BATCH_ROWS = 16
-/** Pages wait in rows of this size until the last one has come. */
+/** Pages are staged in rows of this size until the last page arrives. */
 export const STAGED_ROW_BYTES = MIB
 /** Cloudflare's limit for the name of an object. */
 export const OBJECT_NAME_LENGTH_MAX = 1_024
 
-/** Only objects of such networks can be erased. */
+/** Only objects in a drill's network can be erased. */
 export const DRILL_NETWORK = /^drill-[\da-f]{32}\//
 
 export interface StoredObject {
-  /** The binding of its class in wrangler.toml. */
+  /** The binding of the object's class in wrangler.toml. */
   readonly binding: string
   readonly name: string
 }
@@ -51,17 +49,17 @@ export function storeOf({ binding, name }: StoredObject): string {
 /** The Bookkeeper service that lists the objects that store something. */
 export interface CatalogService {
   note(object: StoredObject, isDeleted: boolean): void
-  /** Returns the next objects of a network, or of all. The list is complete when no object is returned. */
+  /** Returns the next page of objects in one network, or in all networks. An empty page marks the end. */
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[]
 }
 
-/** Values are JSON, as durable-objects/admin/recovery/values.ts writes them. */
+/** The values are encoded as JSON by durable-objects/admin/recovery/values.ts. */
 export interface PageContent {
-  /** The statements that create tables and indexes. Only in the first page, like the alarm. */
+  /** The statements that create tables and indexes. Like the alarm, they appear only in the first page. */
   readonly schema?: readonly string[]
   readonly alarmAtMs?: number | null
   readonly rows: readonly (readonly [table: string, ...values: unknown[]])[]
-  /** Of the key-value storage. */
+  /** The entries of the key-value storage. */
   readonly entries: readonly (readonly [key: string, value: unknown])[]
 }
 
@@ -69,21 +67,21 @@ export interface Page {
   readonly content: PageContent
   /** The cursor of the next page. */
   readonly next: string | null
-  /** Pages with the same version show the same moment. */
+  /** Changes with every write, so pages with the same version form a consistent snapshot. */
   readonly version: string
 }
 
 export interface PageWrite {
-  /** The same for all pages of one restore. */
+  /** An id that all pages of one restore share. */
   readonly restore: string
   readonly number: number
   readonly isLast: boolean
-  /** False: an object that has data keeps it. */
+  /** If false, an object that already has data is left unchanged. */
   readonly mayReplace: boolean
   readonly bytes: Uint8Array
 }
 
-/** The questions of the Worker to an object. A call that replaces its storage restarts it, and so fails. */
+/** The requests that the Worker sends to an object. A request that replaces the storage restarts the object, so the call itself fails. */
 export type RecoveryRequest =
   | { readonly kind: 'read'; readonly cursor: string | undefined }
   | ({ readonly kind: 'write' } & PageWrite)

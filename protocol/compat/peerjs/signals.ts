@@ -1,14 +1,12 @@
-// The messages of the PeerJS protocol, and the shard of each id.
+// The messages and limits of the PeerJS protocol, and the mapping from ids to shards.
 
 import { shardOf } from '../../core/base/names.ts'
 import { MIB } from '../../core/base/units.ts'
 import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/edge/compat/limits.ts'
 
-// The limits of the PeerJS server. Its sockets have the `SIGNALING_LIMITS` of the core.
-
 const PEERJS_SHARDS = 16
-/** A longer id is refused. */
+/** The maximum length of a PeerJS id. */
 export const PEERJS_ID_LENGTH_MAX = 128
 /** An id stays reserved for this time after its client has lost the socket. */
 export const PEERJS_RESERVED_MS = 60_000
@@ -16,9 +14,9 @@ export const PEERJS_RESERVED_MS = 60_000
 export const PEERJS_WAIT_MS = 4_000
 /** A signal that nobody has withdrawn is forgotten after this time, which is also when an idle object loses its memory. */
 export const PEERJS_HELD_MS = 10_000
-/** The total length of the waiting signals in one shard. Further signals expire at once. */
+/** The maximum total length of the queued signals in one shard. Further signals expire immediately. */
 export const PEERJS_WAITING_LENGTH_MAX = 4 * MIB
-/** The same for their number. */
+/** The maximum number of queued signals in one shard. */
 export const PEERJS_WAITING_MAX = 2_000
 
 export const PEERJS_DEFAULT_KEY = 'peerjs'

@@ -8,9 +8,9 @@ export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 30
 
 /** With one object, an announce needs no call between objects. */
 export const TRACKER_SHARDS = integer(
-  'objects of the [tracker](compat/tracker.md) in each network. Each holds 5,000 sockets',
+  'Number of [tracker](compat/tracker.md) objects per network. Each holds up to 5,000 sockets',
   { default: 1, min: 1, max: 64 },
 )
 
-/** Trystero sends one offer with each announce. So a new member gets the shortest interval that Trystero accepts. */
+/** Trystero sends only one offer per announce, so a new member is first given the shortest interval that Trystero accepts. */
 export const TRACKER_WARM_UP = { announces: 30, intervalSeconds: 10 } as const

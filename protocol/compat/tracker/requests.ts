@@ -6,17 +6,17 @@ import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 
-/** Swarms of one socket, which must fit into its attachment. Above: a failure. Also the swarms in one scrape. */
+/** How many swarms one socket can join, limited by the size of its attachment. This also caps the swarms in one scrape. */
 export const TRACKER_SWARMS_MAX = 64
-/** Offers in one announce. Further offers are ignored. */
+/** The maximum number of offers in one announce. Further offers are ignored. */
 const TRACKER_OFFERS_MAX = 10
 
 export interface Membership {
   readonly peerId: string
-  /** The first announce of this peer id. It orders sockets that have the same id. */
+  /** When this peer id first announced. Used to order sockets that claim the same id. */
   readonly sinceMs: number
   readonly isSeeder: boolean
-  /** Counted until the end of the warm-up. */
+  /** The number of announces so far, counted only until the warm-up ends. */
   readonly announces: number
   /** During the warm-up, offers go to the other members in rotation. So a client with one offer at a time reaches them all. */
   readonly cursor: number

@@ -4,12 +4,12 @@
 import { TRACKER_WARM_UP } from './limits.ts'
 import type { Membership, SwarmRequest } from './requests.ts'
 
-/** Each announce wakes the object. */
+/** How often clients are asked to announce. Each announce wakes the object, so a longer interval is cheaper. */
 const TRACKER_INTERVAL_SECONDS = 30
-/** Sockets with the same peer id that get one answer. Further sockets get nothing. */
+/** If several sockets claim the same peer id, at most this many receive an answer addressed to it. */
 export const TRACKER_RECEIVERS_MAX = 4
 
-/** Names a socket among all objects of a network. */
+/** Identifies a socket across all tracker objects of a network. */
 export type SocketId = string
 
 export interface SwarmCounts {

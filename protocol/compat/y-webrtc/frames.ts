@@ -3,8 +3,6 @@
 import { jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 
-// The limits of y-webrtc signaling. A socket above one of them is closed.
-
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
 
 /** The topics of a socket must fit into its attachment. */

@@ -4,7 +4,7 @@
 import type { AwarenessEntry } from './frames.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'
 
-/** As in y-protocols. Clients renew their state after half of this time. */
+/** The same timeout as in y-protocols. Clients renew their state after half of this time. */
 const AWARENESS_TIMEOUT_MS = 30_000
 
 export interface AwarenessClock {

@@ -4,13 +4,15 @@ import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { KIB } from '../../core/base/units.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
 
-/** States stay in memory. A larger one is ignored. */
+/** Awareness states are held in memory, so larger ones are ignored. */
 const AWARENESS_STATE_BYTES_MAX = 16 * KIB
-/** A client counts on from a forged clock, and its frames would be malformed at 2^53. A state with a larger clock is ignored. */
+/**
+ * States with a larger clock are ignored. A client continues counting from a forged clock, and its frames would become malformed at 2^53.
+ */
 const AWARENESS_CLOCK_MAX = 2 ** 32
 
 const TYPE = { sync: 0, awareness: 1, query: 3 } as const
-/** By their numbers. Yjs calls the first two "step 1" and "step 2". */
+/** Indexed by their number on the wire. Yjs calls the first two "step 1" and "step 2". */
 const SYNC_KINDS = ['state-vector', 'difference', 'update'] as const
 type SyncKind = (typeof SYNC_KINDS)[number]
 

@@ -11,16 +11,16 @@ import { integer } from '../../core/edge/settings/setting-types.ts'
 export const DOCUMENT_WEIGHT_MAX = 24 * MIB
 
 export const IDLE_DAYS = integer(
-  'an open edge deletes a [y-websocket](compat/y-websocket.md) document after this many days without a client. 0 keeps all',
+  'Days without a client after which an open edge deletes a [y-websocket](compat/y-websocket.md) document. 0 keeps documents forever',
   { default: 30, min: 0, max: 3_650 },
 )
 
-/** A socket above one of these is closed. */
+/** A socket that exceeds any of these limits is closed. */
 export const Y_WEBSOCKET_LIMITS: SocketLimits = {
   socketsMax: 200,
-  // The longest update that can be light enough.
+  // No longer update could stay within the weight limit.
   frameLengthMax: 5 * MIB,
-  // High, because each client sends back every awareness update that it receives.
+  // This rate is high because each client echoes every awareness update that it receives.
   frames: { perSecond: 1_000, burst: 10_000 },
   // The burst lets a client upload and download a whole document.
   bytes: { perSecond: 4 * MIB, burst: 16 * MIB },
@@ -31,5 +31,5 @@ export const Y_WEBSOCKET_LIMITS: SocketLimits = {
   silenceMs: Number.POSITIVE_INFINITY,
 }
 
-/** A tab passes on the states of its browser's other tabs. Further states are ignored. */
+/** How many awareness states one socket can own. A tab forwards the states of its browser's other tabs, so it may need several. */
 export const AWARENESS_SOCKET_CLIENTS_MAX = 8

@@ -1,4 +1,4 @@
-// The cached blacklist: how old it may be, when it is read again, and which verdict holds while it cannot be read.
+// Tests how long a cached blacklist is trusted, when it is fetched again, and what happens while it cannot be fetched.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -17,7 +17,7 @@ const NOW = 1_000_000
 describe('a cached list', () => {
   const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
 
-  it('blacklist cache: fetches an unknown or old list, and backs off after a failure', () => {
+  it('fetches an unknown or old list, and backs off after a failure', () => {
     const copy = new BlacklistCache().of('n')
     expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
@@ -29,7 +29,7 @@ describe('a cached list', () => {
     ])
   })
 
-  it('blacklist cache: keeps the bans of an unchanged list, and ends a ban on time without a fetch', () => {
+  it('keeps the bans of an unchanged list, and ends a ban on time without a fetch', () => {
     const copy = new BlacklistCache().of('n')
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
@@ -37,7 +37,7 @@ describe('a cached list', () => {
     expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
   })
 
-  it('blacklist cache: forgets its copies when it has too many', () => {
+  it('forgets its copies when it has too many', () => {
     const cache = new BlacklistCache()
     cache.of('first').update(list, NOW)
     for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
@@ -46,7 +46,7 @@ describe('a cached list', () => {
     expect(cache.of('first').version).toBeUndefined()
   })
 
-  it('retryAfterMsOf(): fits the end of a ban into the 32 bits of a refusal', () => {
+  it('retryAfterMsOf() fits the end of a ban into the 32 bits of a refusal', () => {
     expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([0, 5, 1])
     expect(retryAfterMsOf(1e15, 5)).toBe(2 ** 32 - 1)
   })
@@ -55,7 +55,7 @@ describe('a cached list', () => {
 describe('rate limit buckets', () => {
   const rate = { perSecond: 10, burst: 20 }
 
-  it('bucket table: allows a burst, then a steady rate, for each name', () => {
+  it('allows a burst, then a steady rate, for each name', () => {
     const buckets = new BucketTable(10)
     for (let n = 0; n < 20; n++) expect(buckets.take('a', rate, NOW).ok).toBe(true)
     expect(buckets.take('a', rate, NOW)).toEqual({ ok: false, retryAfterMs: 100 })
@@ -64,7 +64,7 @@ describe('rate limit buckets', () => {
     expect(buckets.take('a', rate, NOW + 100).ok).toBe(true)
   })
 
-  it('bucket table: reserves part of the burst for urgent requests', () => {
+  it('reserves part of the burst for urgent requests', () => {
     const buckets = new BucketTable(10)
     let low = 0
     while (buckets.take('a', rate, NOW, 0.5).ok) low++
@@ -74,7 +74,7 @@ describe('rate limit buckets', () => {
     expect(critical).toBe(10)
   })
 
-  it('bucket table: returns which part of the burst is spent', () => {
+  it('returns which part of the burst is spent', () => {
     const buckets = new BucketTable(10)
     const used = (nowMs: number) => buckets.used('a', rate, nowMs)
     expect(used(NOW)).toBe(0)
@@ -84,13 +84,13 @@ describe('rate limit buckets', () => {
     expect(buckets.used('b', rate, NOW)).toBe(1)
   })
 
-  it('bucket table: evicts the least recently used bucket', () => {
+  it('evicts the least recently used bucket', () => {
     const buckets = new BucketTable(2)
     for (const name of ['a', 'b', 'a', 'c']) buckets.take(name, rate, NOW)
     expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([true, false, true])
   })
 
-  it('bucket table: evicts unused buckets first, and stays within its limit', () => {
+  it('evicts unused buckets first, and stays within its limit', () => {
     const buckets = new BucketTable(3)
     for (let n = 0; n < 100; n++) buckets.take(`${n}`, rate, NOW + n)
     expect(buckets.size).toBeLessThanOrEqual(3)

@@ -1,5 +1,4 @@
-// The blacklist in workerd: how an administrator or offences put a peer on it, where it applies,
-// and how its routes are protected.
+// Tests the blacklist in workerd: manual and automatic bans, where they are enforced, and who may use the admin routes.
 
 import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
@@ -30,7 +29,7 @@ const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blac
 const isListed = async (peer: Uint8Array, network: string) => (await listingOf(peer, network)) !== undefined
 
 describe('a peer that an administrator lists', () => {
-  it('blacklist: shows an entry with its reason and end, and keeps the peer out of the network', () =>
+  it('shows an entry with its reason and expiry time, and keeps the peer out of the network', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'by-hand']
       const untilMs = Date.now() + 3_600_000
@@ -56,7 +55,7 @@ describe('a peer that an administrator lists', () => {
       expect((await (await RoomSocket.join('a room', peer)).welcomed()).roster).toEqual([])
     }))
 
-  it('blacklist: accepts an end up to the last valid date, and rejects later ones', () =>
+  it('accepts expiry times up to the last valid date, and rejects later ones', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'last-day']
       expect((await lists(peer, network, { untilMs: LISTING_UNTIL_MS_MAX + 1 })).status).toBe(400)
@@ -68,7 +67,7 @@ describe('a peer that an administrator lists', () => {
       expect(error.message).toContain('+275760-09-13')
     }))
 
-  it('blacklist: disconnects a peer from its room and mailbox when it next sends something', () =>
+  it('disconnects a peer from its room and mailbox when it next sends something', () =>
     administered(async () => {
       const network = 'put-out'
       const owner = await newOwner(network)
@@ -91,7 +90,7 @@ describe('a peer that an administrator lists', () => {
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))
 
-  it('blacklist: a busy room removes a silent peer within half a minute, and the ban leaves other peers connected', async () => {
+  it('a busy room removes a silent peer within half a minute, and the ban leaves other peers connected', async () => {
     const [network, peer] = ['busy', newPeer()]
     const owner = await newOwner(network)
     const mallory = await RoomSocket.join('hall', peer, { network })
@@ -110,7 +109,7 @@ describe('a peer that an administrator lists', () => {
     await (await MailSocket.owner(owner)).next('ready')
   })
 
-  it('blacklist: blocks writes to the DHT, but not reads', () =>
+  it('blocks writes to the DHT, but not reads', () =>
     administered(async () => {
       const peer = await newIdentity()
       expect((await putValue(peer, randomBytes(9))).status).toBe(201)
@@ -122,7 +121,7 @@ describe('a peer that an administrator lists', () => {
       expect((await ask('/v1/dht/providers/bafkqaaa')).status).not.toBe(403)
     }))
 
-  it('blacklist: lets a peer join again after its entry is removed', () =>
+  it('lets a peer join again after its entry is removed', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'taken-off']
       await lists(peer, network)
@@ -134,7 +133,7 @@ describe('a peer that an administrator lists', () => {
       await (await RoomSocket.join('another room', peer, { network })).welcomed()
     }))
 
-  it('blacklist: is enforced by the room object too, not only by the Worker', () =>
+  it('is enforced by the room object too, not only by the Worker', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'zero-trust']
       await lists(peer, network)
@@ -156,7 +155,7 @@ describe('a peer that an administrator lists', () => {
 describe('a peer that commits offences', () => {
   const SLIPS = 10
 
-  it('blacklist: lists a peer for a minute after fifty malformed frames, and the room disconnects it', () =>
+  it('lists a peer for a minute after fifty malformed frames, and the room disconnects it', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'offenders']
       const mallory = await RoomSocket.join('slips', peer, { network })
@@ -174,12 +173,12 @@ describe('a peer that commits offences', () => {
       expect(untilMs - sinceMs).toBe(60_000)
     }))
 
-  it('blacklist: lists a peer at once for flooding, and keeps it out of the flooded room', async () => {
+  it('lists a peer at once for flooding, and keeps it out of the flooded room', async () => {
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 1 }, async () => {
       const [peer, network] = [newPeer(), 'flooders']
       const mallory = await RoomSocket.join('flood', peer, { network })
       await mallory.welcomed()
-      // The clock stands still, so the messages count as one second's flood on slow machines too.
+      // The clock is frozen, so the messages count as one second's flood on slow machines too.
       const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
       for (let n = 0; n < 1_010; n++) mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
       expect((await mallory.closing()).reason).toBe('flooding')
@@ -189,21 +188,20 @@ describe('a peer that commits offences', () => {
         const again = await RoomSocket.join('flood', peer, { network })
         return (await again.closing()).reason
       }
-      // The registry's notice disconnects a peer that is already in the room. After that, the room
-      // refuses it.
+      // The blacklist disconnects a peer that is already in the room. After that, the room refuses it.
       expect(await enters()).toBe('blacklisted')
       expect(await enters()).toBe('blacklisted')
       clock.mockRestore()
     })
   })
 
-  it('blacklist: lists a peer that sends DHT records with a wrong key', async () => {
+  it('lists a peer that sends DHT records with a wrong key', async () => {
     const peer = await newIdentity()
     for (let n = 0; n < 6; n++) expect(await badlyPut(peer)).toBe('wrong-key')
     await expect.poll(() => isListed(peer.id, 'default')).toBe(true)
   })
 
-  it('blacklist: does not list a peer for offences with a forged pass', async () => {
+  it('does not list a peer for offences with a forged pass', async () => {
     const [peer, network] = [newPeer(), 'framed']
     const offered = await offerOf(joinOf(peer, { metadata: peer }), { network, secret: 'B'.repeat(44) })
     for (let n = 0; n < 12; n++) {
@@ -247,7 +245,7 @@ describe('admin routes', () => {
     })
   })
 
-  it('admin token: works from an address that also sends wrong tokens', () =>
+  it('an admin token works from an address that also sends wrong tokens', () =>
     administered(async () => {
       const from = { 'CF-Connecting-IP': '198.51.100.7' }
       const guess = (token: string) =>
@@ -258,7 +256,7 @@ describe('admin routes', () => {
       }
     }))
 
-  it('POST /network/blacklist: rejects malformed bodies', () =>
+  it('POST /network/blacklist rejects malformed bodies', () =>
     administered(async () => {
       const id = peerIdText(newPeer())
       const good = { network: 'bodies', id, reason: 'flooding' }
@@ -289,7 +287,7 @@ describe('admin routes', () => {
       expect(text.body.error.code).toBe('unsupported-media-type')
     }))
 
-  it('POST /network/blacklist: answers random bodies with a known error', () =>
+  it('POST /network/blacklist answers random bodies with a known error', () =>
     administered(() =>
       fc.assert(
         fc.asyncProperty(fc.oneof(fc.json(), fc.string(), fc.base64String()), async (body) => {

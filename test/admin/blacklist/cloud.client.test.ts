@@ -1,4 +1,5 @@
-// What the blacklist costs, and how soon a ban takes effect, in the production-like mode. There, each request may meet a new isolate.
+// Measures what the blacklist costs and how soon a ban takes effect. It uses the production-like mode, where each request may reach a new
+// isolate.
 
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
@@ -27,7 +28,7 @@ async function relay(from: Room, to: Room): Promise<void> {
   await expect.poll(() => to.peers[0]?.presence, { interval: 10 }).toEqual(presence)
 }
 
-it('join: waits for one object call in a fresh isolate, and several joins share one fetch of the list', async () => {
+it('a join waits for one object call in a fresh isolate, and several joins share one fetch of the list', async () => {
   await using edge = await start()
   for (let peers = 0; peers < 3; peers++) await (await peerOf(edge)).join('lobby')
   const chains = (await edge.requests()).flatMap(({ chain }) => (chain.length > 0 ? [chain] : []))
@@ -35,7 +36,7 @@ it('join: waits for one object call in a fresh isolate, and several joins share 
   expect(await fetches(edge)).toBe(1)
 })
 
-it('quiet room: fetches the list once in five minutes', async () => {
+it('a quiet room fetches the list once in five minutes', async () => {
   await using edge = await start()
   const ada = await (await peerOf(edge)).join('lobby')
   await edge.advance(COPY_FRESH_MS)
@@ -51,7 +52,7 @@ it('quiet room: fetches the list once in five minutes', async () => {
   expect(await fetches(edge)).toBe(2)
 })
 
-it('banned peer: is removed without sending anything if it joins where the ban is not known yet', async () => {
+it('a banned peer is removed without sending anything if it joins where the ban is not known yet', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
   await ban(edge, mallory.id)
@@ -60,7 +61,7 @@ it('banned peer: is removed without sending anything if it joins where the ban i
   await expect(mallory.join('lobby')).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
-it('banned peer: is removed from its room at once, although nobody sends anything', async () => {
+it('a banned peer is removed from its room at once, although nobody sends anything', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
   const [ada, room] = [await (await peerOf(edge)).join('lobby'), await mallory.join('lobby')]

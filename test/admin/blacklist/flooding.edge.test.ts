@@ -9,7 +9,7 @@ import { passFor } from '../../support/passes.ts'
 import { CLOSED } from '../../support/tokens.ts'
 import { listingOf } from './listings.edge.ts'
 
-// Only the peer is limited. Refusals by address are no offence.
+// Only the per-peer limit is enabled, because being refused by the address limit is not an offence.
 const limits = {
   RATE_PEER_PER_SECOND: 1,
   RATE_ADDRESS_PER_SECOND: 0,
@@ -21,7 +21,7 @@ const limits = {
 
 afterEach(() => vi.restoreAllMocks())
 
-it('blacklist: lists a peer for flooding after hundreds of refusals', () => {
+it('the blacklist lists a peer for flooding after hundreds of refusals', () => {
   return deployedWith(limits, async () => {
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()
@@ -37,7 +37,7 @@ it('blacklist: lists a peer for flooding after hundreds of refusals', () => {
   })
 })
 
-it('blacklist: stores nothing about a flooding caller that has no token on a closed edge', () =>
+it('the blacklist stores nothing about a flooding caller that has no token on a closed edge', () =>
   deployedWith({ ...limits, ...CLOSED }, async () => {
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()

@@ -1,4 +1,4 @@
-// Peers on the blacklist of the edge under test.
+// Helpers for working with the blacklist of the edge under test.
 
 import { env } from 'cloudflare:workers'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'

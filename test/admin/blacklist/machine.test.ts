@@ -36,7 +36,7 @@ const lists = (machine: BlacklistMachine, nowMs: number, untilMs: number | null 
   machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
 
 describe('listing a peer', () => {
-  it('blacklist: lists a peer for one minute after one flood', () => {
+  it('lists a peer for one minute after one flood', () => {
     const machine = new BlacklistMachine()
     const [listing] = listed(offends(machine, NOW, { flooding: 1 }))
     expect(listing).toEqual({
@@ -52,7 +52,7 @@ describe('listing a peer', () => {
     expect(machine.listings(NOW + 60_000)).toEqual([])
   })
 
-  it('blacklist: forgets half of the small offences every ten minutes', () => {
+  it('halves the weight of small offences every ten minutes', () => {
     const machine = new BlacklistMachine()
     const slips = { malformed: 30 }
     expect(listed(offends(machine, NOW, slips))).toEqual([])
@@ -65,7 +65,7 @@ describe('listing a peer', () => {
     expect(listed(offends(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 }))).toEqual([])
   })
 
-  it('blacklist: lists a peer for longer each time, up to a day', () => {
+  it('lists a peer for longer each time, up to a day', () => {
     const machine = new BlacklistMachine()
     let nowMs = NOW
     for (const termMs of [...LISTING_TERMS_MS, LISTING_TERMS_MS.at(-1) as number]) {
@@ -79,7 +79,7 @@ describe('listing a peer', () => {
     expect(listed(offends(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(nowMs + 5)
   })
 
-  it('blacklist: shortens the next ban by one term for each day without a ban', () => {
+  it('shortens the next ban by one term for each day without a ban', () => {
     const machine = new BlacklistMachine()
     for (let n = 0; n < 3; n++) offends(machine, NOW + n * 4_000_000, { flooding: 1 })
     const lastMs = NOW + 2 * 4_000_000
@@ -90,14 +90,14 @@ describe('listing a peer', () => {
     expect(listed(offends(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(later + LISTING_TERMS_MS[0])
   })
 
-  it('blacklist: does not extend a ban for offences during it', () => {
+  it('does not extend a ban for offences during it', () => {
     const machine = new BlacklistMachine()
     offends(machine, NOW, { flooding: 1 })
     expect(listed(offends(machine, NOW + 1, { flooding: 5 }))).toEqual([])
     expect(machine.listing(MALLORY, NOW + 2)?.untilMs).toBe(NOW + 60_000)
   })
 
-  it('blacklist: keeps a ban by an administrator as long as set, whatever the peer does', () => {
+  it('never changes the length of a manual ban, whatever the peer does', () => {
     const machine = new BlacklistMachine()
     const terms = { reason: 'admin', untilMs: null, note: 'why' } as const
     expect(listed(machine.receive({ kind: 'list', id: MALLORY, terms }, NOW))).toEqual([
@@ -110,7 +110,7 @@ describe('listing a peer', () => {
     expect(machine.listing(MALLORY, NOW + 5)).toBeUndefined()
   })
 
-  it('blacklist: forgets the earlier bans of a peer when its entry is removed', () => {
+  it('forgets the earlier bans of a peer when its entry is removed', () => {
     const machine = new BlacklistMachine()
     offends(machine, NOW, { flooding: 1 })
     expect(machine.receive({ kind: 'unlist', id: MALLORY }, NOW + 1)).toEqual([
@@ -126,7 +126,7 @@ describe('listing a peer', () => {
 })
 
 describe('stored peers', () => {
-  it('blacklist: restores listed peers from storage, and stores nothing for a small offence', () => {
+  it('restores listed peers from storage, and stores nothing for a small offence', () => {
     const machine = new BlacklistMachine()
     expect(offends(machine, NOW, { malformed: 1 })).toEqual([])
     const kept = offends(machine, NOW, { flooding: 1 }).flatMap((effect) =>
@@ -139,19 +139,19 @@ describe('stored peers', () => {
     expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(NOW + 60_000 + 600_000)
   })
 
-  it('blacklist: forgets the oldest offences first when it is full, and listed peers last', () => {
+  it('forgets the oldest offences first when it is full, and listed peers last', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
     const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
     for (let n = 3; n > 0; n--) offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
     expect([one, other, one, third].map(slips)).toEqual([0, 0, 0, 0])
-    // This is the third report of both peers. But the machine has forgotten the first one of `other`.
+    // This is the third report for both peers, but the machine has forgotten the first report about `other`.
     expect([slips(one), slips(other), slips(other)]).toEqual([1, 0, 0])
     offends(machine, NOW, { flooding: 1 }, third)
     expect(offends(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({ kind: 'forget', id: struck })
   })
 
-  it('blacklist: restores all bans by administrators, even above its capacity', () => {
+  it('restores all bans by administrators, even above its capacity', () => {
     const before = new BlacklistMachine()
     const kept = [1, 2].flatMap((n) =>
       lists(before, NOW, null, idOf(n)).flatMap((effect) =>
@@ -163,7 +163,7 @@ describe('stored peers', () => {
     expect(machine.listings(NOW)).toHaveLength(2)
   })
 
-  it('blacklist: forgets the smallest offenders when it is full, and never a ban by an administrator', () => {
+  it('forgets the smallest offenders when it is full, and never a ban by an administrator', () => {
     const machine = new BlacklistMachine([], 3)
     lists(machine, NOW, null, idOf(10))
     offends(machine, NOW, { flooding: 1 }, idOf(11))
@@ -180,7 +180,7 @@ describe('stored peers', () => {
 })
 
 describe('offences', () => {
-  it('offences: each has a weight, and the gravest gives the reason', () => {
+  it('weighs each offence, and reports the most serious one as the reason', () => {
     for (const reason of OFFENCES) expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
     expect(gravest({ malformed: 7, forged: 1 })).toBe('forged')
     expect(gravest({ malformed: 9, forged: 1 })).toBe('malformed')
@@ -194,7 +194,7 @@ describe('offences', () => {
     ])
   })
 
-  it('offence counter: reports a peer when its offences reach a threshold', () => {
+  it('the offence counter reports a peer when its offences reach a threshold', () => {
     const offences = new OffenceCounter()
     const [mallory, alice] = [bytesOf(1), bytesOf(2)]
     expect(offences.count(mallory, 'flooding')).toEqual({ peer: mallory, counts: { flooding: 1 } })
@@ -208,7 +208,7 @@ describe('offences', () => {
     expect((OFFENCE_LISTED_AT / OFFENCE_REPORTED_AT) % 1).toBe(0)
   })
 
-  it('offence counter: forgets the oldest peer when it has too many', () => {
+  it('the offence counter forgets the oldest peer when it has too many', () => {
     const offences = new OffenceCounter()
     for (let n = 0; n < 9; n++) offences.count(bytesOf(0), 'malformed')
     for (let n = 1; n <= OFFENDERS_COUNTED_MAX; n++) offences.count(bytesOf(n), 'malformed')

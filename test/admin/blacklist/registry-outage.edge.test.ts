@@ -53,17 +53,17 @@ async function asksForPass(network: string, signing = newKey()) {
   }
 }
 
-it('new pass: is issued while the blacklist cannot be read', () =>
+it('a new pass is issued while the blacklist cannot be read', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '3' }, async () => {
     expect((await withoutBlacklists(() => asksForPass('unjudged'))).status).toBe(200)
   }))
 
-it('existing pass: is accepted while the blacklist cannot be read', () =>
+it('an existing pass is accepted while the blacklist cannot be read', () =>
   withoutBlacklists(async () => {
     await (await RoomSocket.join('unjudged', newPeer(), { network: 'unjudged-rooms' })).welcomed()
   }))
 
-it('listed peer: stays out while the blacklist cannot be read', () =>
+it('a listed peer stays out while the blacklist cannot be read', () =>
   administered(async () => {
     const peer = newPeer()
     await lists(peer, 'unjudged-listed')
@@ -73,7 +73,7 @@ it('listed peer: stays out while the blacklist cannot be read', () =>
     })
   }))
 
-it('listed peer: gets no pass, and the error has the end of the ban', () =>
+it('a listed peer gets no pass, and the error says when the ban ends', () =>
   administered(
     async () => {
       const key = newKey()

@@ -9,7 +9,7 @@ import { freePort } from '../../support/local-edge.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'
 
-it('drain: clients move together and lose no message, unless they have no other working edge', async () => {
+it('during a drain, clients move together and lose no message, unless they have no other working edge', async () => {
   const crowd = await Crowd.start(4, { ADMIN_TOKEN })
   const { first, second } = crowd
   onTestFinished(async () => {

@@ -8,12 +8,12 @@ import { RoomSocket } from '../../support/edge/socket.ts'
 
 const drain = (method: string, headers = {}) => administered(() => ask('/v1/drain', { method, headers }))
 
-it('drain: only an administrator can begin or end it', async () => {
+it('only an administrator can start or end a drain', async () => {
   for (const method of ['PUT', 'DELETE']) expect((await drain(method)).body.error.code).toBe('admin-missing')
   expect((await drain('GET')).body).toEqual({ drained: false })
 })
 
-it('drain: clients get notice, rooms stay open, and undo ends it', async () => {
+it('a drain notifies clients, keeps rooms open, and can be undone', async () => {
   const leaveInMs = (await drain('PUT', ADMIN)).body.leaveInMs as number
   expect(leaveInMs).toBeGreaterThan(DRAIN_NOTICE_MS - 5_000)
   await (await RoomSocket.join('drained')).welcomed()

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { Webhook } from '../../support/webhook.ts'
 
-it('attack: its alert reaches the webhook, also if the edge is killed before the webhook accepts it', {
+it('the alert about an attack reaches the webhook, even if the edge is killed before the webhook accepts it', {
   tags: ['slow'],
 }, async () => {
   const webhook = await Webhook.start()

@@ -1,4 +1,4 @@
-// The flood of the core's tests, with a webhook for alerts, and with peers that have a pass and the attackers' pattern.
+// Runs the flood from the core tests with an alert webhook, and adds honest peers that have a pass but share the attackers' pattern.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openSocket } from '../../../bench/socket.ts'

@@ -8,7 +8,7 @@ const ALERT_MS_MAX = 60_000
 export const runs: LongRuns = {
   /** Floods an edge with ten attackers for each of this many users. Some attackers have a pass, and send floods of frames and huge messages. */
   flood: flooding(true),
-  /** The same with attackers that have no pass. Only these have patterns that the edge can block. */
+  /** Floods an edge with attackers that have no pass. These are the only attackers that the edge can block by pattern. */
   strangers: flooding(false),
 }
 

@@ -1,4 +1,4 @@
-// Lists of addresses, and the detection of attacks.
+// Tests the address lists and the attack detector.
 
 import { BlockList } from 'node:net'
 import fc from 'fast-check'
@@ -14,7 +14,7 @@ const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)
 
 describe('address lists', () => {
-  it('address list: agrees with Node on the ends of random ranges', () => {
+  it('agrees with Node on the ends of random ranges', () => {
     const textOf = (address: bigint, bits: number) =>
       bits === 32
         ? [24n, 16n, 8n, 0n].map((shift) => (address >> shift) & 255n).join('.')
@@ -36,14 +36,14 @@ describe('address lists', () => {
     )
   })
 
-  it('address list: reads all spellings of an address', () => {
+  it('reads all spellings of an address', () => {
     expect(allows('!192.0.2.0/24', '::FFFF:192.0.2.7')).toBe(false)
     expect(allows('!192.0.2.0/24', '::ffff:c000:207')).toBe(false)
     expect(allows('2001:db8::1', '2001:DB8:0:0:0:0:0:0001')).toBe(true)
     expect(allows('0.0.0.0/0', '2001:db8::1')).toBe(false)
   })
 
-  it('address list: an unknown address fails an allow-list and passes a deny-list', () => {
+  it('an unknown address fails an allow-list and passes a deny-list', () => {
     expect([allows('::/0', undefined), allows('!::/0', undefined), allows('', undefined)]).toEqual([
       false,
       true,
@@ -61,7 +61,7 @@ describe('address lists', () => {
     '1.2.3.4,!1.2.3.5',
     '01.2.3.4',
     '1:2:3:4::5:6:7:8',
-  ])('address list: rejects %s', (text) => expect(parseAddressList(text)).toBe(undefined))
+  ])('rejects %s', (text) => expect(parseAddressList(text)).toBe(undefined))
 })
 
 describe('attacks', () => {
@@ -81,14 +81,14 @@ describe('attacks', () => {
     return isAttack
   }
 
-  it('attack: needs 500 requests in a window, 90 % of them refused', () => {
+  it('detects an attack at 500 requests in a window if 90% of them are refused', () => {
     expect(send(new AttackDetector(), 0, 4_990)).toBe(false)
     expect(send(new AttackDetector(), 0, 5_000)).toBe(true)
     expect(send(new AttackDetector(), 0, 60_000, 8)).toBe(false)
     expect(send(new AttackDetector(), 0, 5_000, 10)).toBe(true)
   })
 
-  it('attack: must work for 60 s, and is then blocked for ten minutes', () => {
+  it('demands proof of work from an attack for 60 s, and then blocks it for ten minutes', () => {
     const detector = new AttackDetector()
     send(detector, 0, 64_000)
     expect([detector.isAttacker('bot', 64_000), detector.isAttacker('user', 64_000)]).toEqual([true, false])
@@ -102,7 +102,7 @@ describe('attacks', () => {
   it.each([
     [17, false],
     [18, true],
-  ])('attack: from %i addresses raises the price: %s', (addresses, isPriced) => {
+  ])('an attack from %i addresses raises the proof of work: %s', (addresses, isPriced) => {
     const detector = new AttackDetector()
     const attacks = Array.from({ length: 2_000 }, (_, at) =>
       detector.count(PATTERN, true, 500, 0, `${at % addresses}`),
@@ -110,7 +110,7 @@ describe('attacks', () => {
     expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([true, isPriced])
   })
 
-  it('attack: ends without a block if it stops', () => {
+  it('does not block an attack that stops', () => {
     const detector = new AttackDetector()
     send(detector, 0, 10_000)
     expect(detector.isAttacker('bot', 40_000)).toBe(false)
@@ -118,7 +118,7 @@ describe('attacks', () => {
     expect(detector.blockedForMs(PATTERN, 80_000)).toBe(0)
   })
 
-  it('attack: is found among 10,000 other patterns, and none of those is taken for one', () => {
+  it('finds an attack among 10,000 other patterns, with no false positives', () => {
     const detector = new AttackDetector()
     for (let number = 0; number < 10_000; number++) {
       expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(undefined)

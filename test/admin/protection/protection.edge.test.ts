@@ -1,4 +1,4 @@
-// The protection in a real Worker: lists of addresses, the stages of an attack, and the cap on connections.
+// Tests the protection feature in a real Worker: address lists, the stages of an attack, and the connection cap.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
@@ -42,7 +42,7 @@ async function passRequest(network: string, socket?: Uint8Array) {
 
 const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metrics')).body.alerts)
 
-it('ADDRESSES: refuses denied addresses over HTTP and on sockets, but not at /health', () =>
+it('ADDRESSES refuses denied addresses over HTTP and on sockets, but not at /health', () =>
   deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
     expect((await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code).toBe(
@@ -52,12 +52,12 @@ it('ADDRESSES: refuses denied addresses over HTTP and on sockets, but not at /he
     expect((await ask('/health', { from: '192.0.2.9' })).status).toBe(200)
   }))
 
-it('ADDRESSES: an invalid list is named in each answer', () =>
+it('an invalid ADDRESSES setting is reported in every response', () =>
   deployedWith({ ADDRESSES: '192.0.2.0/40' }, async () => {
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(/^ADDRESSES must be/)
   }))
 
-it('attack: its pattern must solve the hardest proofs of work, then is blocked, and a pass or the admin token is exempt', () =>
+it('an attack gets the hardest proof of work and is then blocked, except for callers with a pass or the admin token', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
@@ -100,7 +100,7 @@ it('attack: its pattern must solve the hardest proofs of work, then is blocked, 
     { ATTACK_SENSITIVITY: 'high' },
   ))
 
-it('attack: raises the alert also if each request has another pattern', () =>
+it('a flood raises an alert even if every request has a different pattern', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
@@ -111,7 +111,7 @@ it('attack: raises the alert also if each request has another pattern', () =>
     { ATTACK_SENSITIVITY: 'high' },
   ))
 
-it('CONNECTIONS_MAX: a full network gives no pass, admits peers with one, and opens again when they leave', () =>
+it('a full network gives no pass, admits peers with one, and opens again when they leave', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
@@ -147,7 +147,7 @@ it('CONNECTIONS_MAX: a full network gives no pass, admits peers with one, and op
     { CONNECTIONS_MAX: 5 },
   ))
 
-it('CONNECTIONS_MAX: gives no pass if the metrics service does not answer', async () => {
+it('CONNECTIONS_MAX gives no pass if the metrics service does not answer', async () => {
   const broken = { getByName: () => ({ run: () => Promise.reject(new Error('gone')) }) }
   const answer = await askWith(
     { CONNECTIONS_MAX: 5, BOOKKEEPERS: broken },

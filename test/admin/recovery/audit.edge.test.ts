@@ -28,12 +28,12 @@ function moveClock(ms: number): void {
   onTestFinished(() => clock.mockRestore())
 }
 
-it('audit log: records every admin route', () =>
+it('the audit log records every admin route', () =>
   administered(async () => {
     const routes = withCore(features).flatMap((feature) => Object.entries(feature.routes ?? {}))
     const actions = routes.flatMap(([action, { access }]) => (access === 'admin' ? [action] : []))
     expect(actions).toContain('PUT /v1/backup/storage')
-    // Undoes the drain last.
+    // The route that ends the drain runs last.
     for (const action of actions.toSorted().toReversed()) {
       const [method = '', path = ''] = action.split(' ')
       await asAdmin(method, path.replace(/:\w+/g, peerIdText(newPeer())), undefined, from('192.0.2.1'))
@@ -41,7 +41,7 @@ it('audit log: records every admin route', () =>
     expect((await entriesOf('192.0.2.1')).map(({ action }) => action).sort()).toEqual(actions.toSorted())
   }))
 
-it('audit log: has the parameters and outcome of a change, and neither the token nor stored data', () =>
+it('the audit log has the parameters and outcome of a change, and neither the token nor stored data', () =>
   administered(async () => {
     const [id, headers] = [peerIdText(newPeer()), from('192.0.2.2')]
     const content = { ...EMPTY, entries: [['key', 'private data']] }
@@ -63,7 +63,7 @@ it('audit log: has the parameters and outcome of a change, and neither the token
     ])
   }))
 
-it('audit log: cannot be read, replaced or set back through the backup routes', () =>
+it('the audit log cannot be read, replaced or rolled back through the backup routes', () =>
   administered(async () => {
     const path = `/v1/backup/storage?binding=BOOKKEEPERS&name=%23audit&replace=true&last=true&at=${Date.now() - 1}`
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
@@ -73,7 +73,7 @@ it('audit log: cannot be read, replaced or set back through the backup routes', 
     expect(await entriesOf('192.0.2.3')).toHaveLength(4)
   }))
 
-it('admin route: does nothing if its entry cannot be stored', () =>
+it('an admin route does nothing if its entry cannot be stored', () =>
   administered(async () => {
     const bindings = env as unknown as { -readonly [Key in keyof BookkeeperEnv]: BookkeeperEnv[Key] }
     const { BOOKKEEPERS } = bindings
@@ -89,7 +89,7 @@ it('admin route: does nothing if its entry cannot be stored', () =>
     expect((await asAdmin('GET', '/network/blacklist?network=unaudited')).body.entries).toEqual([])
   }))
 
-it('audit log: records repeated reads once in ten minutes, and deletes entries after 90 days', () =>
+it('the audit log records repeated reads once in ten minutes, and deletes entries after 90 days', () =>
   administered(async () => {
     const read = () => asAdmin('GET', STORAGE, undefined, from('192.0.2.4'))
     await Promise.all([read(), read(), read()])

@@ -30,7 +30,7 @@ const blacklist = async (init: RequestInit = {}) => {
   return (await fetch(`${edge.url}/network/blacklist`, { headers, ...init })).text()
 }
 
-it('restore: brings back mail, documents and the blacklist after the edge lost its disk', {
+it('restore brings back mail, documents and the blacklist after the edge lost its disk', {
   tags: ['slow'],
 }, async () => {
   const [ada, bob] = [await person('ada'), await person('bob')]
@@ -75,7 +75,7 @@ it('restore: brings back mail, documents and the blacklist after the edge lost i
   await expect.poll(() => back.messages()).toEqual(['before the backup', 'after the restore'])
 })
 
-it('restore: refuses a damaged file and a wrong token, and says what is wrong', {
+it('restore refuses a damaged file and a wrong token, and says what is wrong', {
   tags: ['slow'],
 }, async () => {
   await runCli(['backup', edge.url, file])

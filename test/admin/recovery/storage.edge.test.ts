@@ -1,4 +1,4 @@
-// Backups of tables and values that no class has today, through the routes.
+// Tests the backup routes with kinds of tables and values that no class uses yet.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -47,7 +47,7 @@ function fill(storage: DurableObjectStorage): Promise<void> {
   return storage.setAlarm(ALARM_AT_MS)
 }
 
-it('backup: copies unknown tables, indexes, values and the alarm over several pages, and only the last page takes effect', () =>
+it('a backup copies unknown tables, indexes, values and the alarm over several pages, and only the last page takes effect', () =>
   administered(async () => {
     await inside('n/source', fill)
     const pages = await read('n/source')
@@ -70,7 +70,7 @@ it('backup: copies unknown tables, indexes, values and the alarm over several pa
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
-it('backup: pages have another version after a write to a table or a key, and the same after a read', () =>
+it('a backup gets a new version after a write to a table or a key, but not after a read', () =>
   administered(async () => {
     const version = async () => (await asAdmin('GET', path('n/changing'))).body.version
     await inside('n/changing', ({ sql }) => void sql.exec('CREATE TABLE any (a)'))
@@ -82,7 +82,7 @@ it('backup: pages have another version after a write to a table or a key, and th
     expect(versions.map((each) => versions.indexOf(each))).toEqual([0, 0, 2, 3])
   }))
 
-it('backup routes: need the admin token, and refuse other bindings and the erasing of real networks', () =>
+it('backup routes need the admin token, and refuse other bindings and the erasing of real networks', () =>
   administered(async () => {
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
       expect((await ask(path('n/source'), { method })).status).toBe(401)

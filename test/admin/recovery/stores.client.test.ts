@@ -17,7 +17,7 @@ import { ADMIN_TOKEN } from '../../support/cli.ts'
 import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-it('catalog: lists an object of every backed-up store after its first write, and none that was only read', async () => {
+it('the catalog lists an object of every backed-up store after its first write, and none that was only read', async () => {
   const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
   onTestFinished(() => edge.stop())
   const directory = mkdtempSync(join(tmpdir(), 'waypost-stores-'))

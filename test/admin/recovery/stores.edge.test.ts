@@ -23,7 +23,7 @@ const LEFT_OUT = {
   'a restore must not overwrite it': ['audit'],
 }
 
-it('backups: every class and service is in BACKED_UP, or is left out on purpose', () => {
+it('every class and service is in BACKED_UP, or is left out on purpose', () => {
   const classes = withCore(features).flatMap(({ objects = {} }) => Object.keys(objects))
   const services = [CORE, ...Object.values(objectFeatures)].flatMap(({ services = {} }) =>
     Object.keys(services),

@@ -4,7 +4,7 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { app } from './library.ts'
 
-it('partysocket clients: exchange messages, also after a page and the edge are killed', {
+it('partysocket clients exchange messages, even after a page and the edge are killed', {
   tags: ['slow'],
 }, async () => {
   await pagesRun(app, 2)

@@ -28,7 +28,7 @@ async function closeReasonOf(opening: RawSocket | Promise<RawSocket>): Promise<s
 }
 
 describe('on an open edge', () => {
-  it('parties: passes a request to its room, without the headers of the router', async () => {
+  it('passes a request to its room, without the headers of the router', async () => {
     const room = { host: `127.0.0.1:${edge.port}`, party: 'chat', room: 'a%20b', path: 'more/path' }
     const init = { method: 'POST', body: 'hello', headers: { 'x-partykit-props': '{"admin":true}' } }
     const answer = await PartySocket.fetch(room, init)
@@ -40,12 +40,12 @@ describe('on an open edge', () => {
     })
   })
 
-  it("parties: serves none of the edge's own objects", async () => {
+  it("serves none of the edge's own objects", async () => {
     expect((await fetch(`${edge.url}/parties/rooms/lobby`)).status).toBe(404)
     expect(await closeReasonOf(open('main/lobby'))).toContain('set the option party to chat or game-room')
   })
 
-  it('parties: a class that does not hibernate gets its own limits, and no forged user', async () => {
+  it('a class that does not hibernate gets its own limits, and no forged user', async () => {
     const [alice] = [await open('game-room/1?waypostUser=forged'), await open('game-room/1')]
     expect(await closeReasonOf(open('game-room/1'))).toMatch(/^edge-busy/)
     alice.send('x'.repeat(100))
@@ -54,11 +54,11 @@ describe('on an open edge', () => {
     expect(alice.texts).toEqual(['user null', 'x'.repeat(100)])
   })
 
-  it('parties: a socket whose onConnect throws keeps no place in the room', async () => {
+  it('a socket whose onConnect throws does not count against the limits of the room', async () => {
     for (let i = 0; i < 3; i++) expect(await closeReasonOf(open('game-room/2?fail'))).toMatch(/^Uncaught/)
   })
 
-  it('parties: the slow readers of one address cannot make a room restart', async () => {
+  it('the slow readers of one address cannot make a room restart', async () => {
     const [alice, bob] = [await open('chat/big', '203.0.113.1'), await open('chat/big', '203.0.113.2')]
     const readers = await Promise.all(Array.from({ length: 55 }, () => open('chat/big', '203.0.113.3')))
     const last = await open('chat/big', '203.0.113.4')
@@ -68,13 +68,13 @@ describe('on an open edge', () => {
     for (const reader of readers) reader.destroy()
   })
 
-  it('parties: closes a socket that floods', async () => {
+  it('closes a socket that floods', async () => {
     const mallory = await open('chat/flood')
     for (let i = 0; i < 20; i++) mallory.send('x'.repeat(1_000_000))
     expect(await closeReasonOf(mallory)).toBe('rate-limited')
   })
 
-  it('parties: answers a close without a code', async () => {
+  it('answers a close without a code', async () => {
     const socket = new WebSocket(`ws://127.0.0.1:${edge.port}/parties/chat/close`)
     socket.onopen = () => socket.close()
     expect(await new Promise((resolve) => socket.addEventListener('close', resolve))).toHaveProperty(
@@ -83,12 +83,12 @@ describe('on an open edge', () => {
     )
   })
 
-  it('parties: hostile frames and a slow reader disturb no honest client', async () => {
+  it('hostile frames and a slow reader do not disturb honest clients', async () => {
     expect((await hostileFrames(wire, edge, 100, 1)).faults).toEqual([])
     expect((await slowReaders(wire, edge, 1)).faults).toEqual([])
   })
 
-  it('parties: /metrics counts the sockets', async () => {
+  it('/metrics counts the sockets', async () => {
     await open('chat/counted')
     const text = await (await fetch(`${edge.url}/metrics`, { headers })).text()
     expect(text).toMatch(/waypost_upgrades_total\{.*route="\/parties\/:server\/:room\/\*",outcome="accepted"/)
@@ -96,7 +96,7 @@ describe('on an open edge', () => {
 })
 
 describe('with other settings', () => {
-  it('parties: ORIGINS, the rate of an address and FEATURES refuse clients', async () => {
+  it('ORIGINS, the rate of an address and FEATURES refuse clients', async () => {
     await restart({ ORIGINS: 'https://app.example', SOCKETS_PER_ADDRESS_MAX: 1 })
     const foreign = await fetch(`${edge.url}/parties/chat/a`, {
       headers: { Origin: 'https://other.example' },
@@ -108,7 +108,7 @@ describe('with other settings', () => {
     expect(await closeReasonOf(open('chat/a'))).toContain('parties is disabled')
   })
 
-  it('parties: a closed edge needs a token for the room, names the user, and refuses a blacklisted user', async () => {
+  it('a closed edge needs a token for the room, names the user, and refuses a blacklisted user', async () => {
     await restart({ TOKEN_SECRET })
     const token = await createToken(TOKEN_SECRET, { userId: 'zoë', rooms: ['parties/game-room/1'] })
     expect((await fetch(`${edge.url}/parties/game-room/1`)).status).toBe(403)
@@ -121,7 +121,7 @@ describe('with other settings', () => {
     expect(await closeReasonOf(open(`game-room/1?token=${token}`))).toMatch(/^blacklisted/)
   })
 
-  it('parties: a listener gets nothing after its token has expired, also after hibernation', {
+  it('a listener gets nothing after its token has expired, even after hibernation', {
     tags: ['slow'],
   }, async () => {
     await restart({ TOKEN_SECRET })

@@ -1,4 +1,4 @@
-// The edge, with a log line whenever an object of PeerJS runs.
+// The edge, with a log line whenever a PeerJS object runs.
 
 import { PeerjsShard as Original } from '../../../workers/index.ts'
 import { loggedObject } from '../../support/edge/logged-object.ts'

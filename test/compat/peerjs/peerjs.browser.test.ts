@@ -4,7 +4,7 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { app } from './library.ts'
 
-it('PeerJS clients: exchange data and video, also after a page and the edge are killed', {
+it('PeerJS clients exchange data and video, even after a page and the edge are killed', {
   tags: ['slow'],
 }, async () => {
   await pagesRun(app, 2)

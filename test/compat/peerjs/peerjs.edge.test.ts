@@ -29,7 +29,7 @@ async function peer(id: string, token?: string) {
 const isTaken = async (id: string) =>
   ((await (await open(id, 'thief')).next()) as { type: string }).type === 'ID-TAKEN'
 
-it('peerjs: only the same token replaces the socket of an id, also after hibernation', async () => {
+it('only the same token replaces the socket of an id, even after hibernation', async () => {
   const first = await peer('owner')
   await evictDurableObject(shardOf('owner'))
   first.send({ type: 'HEARTBEAT' })
@@ -39,13 +39,13 @@ it('peerjs: only the same token replaces the socket of an id, also after hiberna
   expect(await first.closeReason).toBe('superseded')
 })
 
-it('peerjs: a silent peer loses its id', async () => {
+it('a silent peer loses its id', async () => {
   const silent = await peer('silent')
   await later(silenceMs + 1_000, () => peer('silent', 'other'))
   expect(await silent.closeReason).toBe('vanished')
 })
 
-it('peerjs: an offer waits for a late peer, and expires for an absent peer', async () => {
+it('an offer waits for a late peer, and expires for an absent peer', async () => {
   const caller = await peer('caller')
   caller.send(offer('late'))
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
@@ -63,7 +63,7 @@ it('peerjs: an offer waits for a late peer, and expires for an absent peer', asy
   expect(await caller.next()).toEqual({ type: 'HEARTBEAT' })
 })
 
-it('peerjs: hostile frames reach no peer, and a flood closes only its own socket', async () => {
+it('hostile frames reach no peer, and a flood closes only its own socket', async () => {
   const [alice, bob, mallory, large] = await Promise.all([peer('a'), peer('b'), peer('m'), peer('l')])
   for (const wrong of [
     { type: 'EXPIRE' },
@@ -78,7 +78,7 @@ it('peerjs: hostile frames reach no peer, and a flood closes only its own socket
   mallory.send({ ...offer('b'), src: 'a', extra: 1 })
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'm' })
   await evictDurableObject(shardOf('b'))
-  // The clock stands still, so that no bucket refills.
+  // The clock is frozen, so that no bucket refills.
   await later(0, async () => {
     const frame = 'x'.repeat(FLOOD.frameLengthMax)
     for (let i = 0; i < 30; i++) mallory.socket.send(frame)
@@ -90,7 +90,7 @@ it('peerjs: hostile frames reach no peer, and a flood closes only its own socket
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'a' })
 })
 
-it('peerjs: a client that answers too much loses those frames, and keeps its socket', async () => {
+it('a client that sends too many answers has them dropped, but keeps its socket', async () => {
   const victim = await peer('victim')
   const padded = (length: number) => ({ ...offer('victim'), padding: 'x'.repeat(length) })
   victim.send(padded(frameLengthMax))
@@ -104,7 +104,7 @@ it('peerjs: a client that answers too much loses those frames, and keeps its soc
   expect(victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length).toBeLessThan(60)
 })
 
-it('peerjs: a socket whose token has expired loses its id when another user asks for it', () =>
+it('a socket whose token has expired loses its id when another user asks for it', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const expiresAt = new Date(Date.now() + 10_000)
     const expired = await peer('lease', await createToken(TOKEN_SECRET, { userId: 'old', expiresAt }))
@@ -114,7 +114,7 @@ it('peerjs: a socket whose token has expired loses its id when another user asks
     await later(12_000 + PEERJS_RESERVED_MS, () => peer('lease', token))
   }))
 
-it('peerjs: on a closed edge, a token allows only its ids, and its user keeps the id with a new token', () =>
+it('on a closed edge, a token allows only its ids, and its user keeps the id with a new token', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const token = () => createToken(TOKEN_SECRET, { userId: 'ann', rooms: ['compat/peerjs/ann'] })
     const first = await peer('ann', await token())
@@ -126,28 +126,28 @@ it('peerjs: on a closed edge, a token allows only its ids, and its user keeps th
     })
   }))
 
-it('peerjs: answers at its own path, as PeerServer does', async () => {
+it('answers at its own path, as PeerServer does', async () => {
   expect((await ask('/compat/peerjs')).status).toBe(200)
 })
 
-it('peerjs: each key has its own ids', async () => {
+it('each key has its own ids', async () => {
   await peer('same')
   expect(await (await open('same', 'other', 'another-app')).next()).toEqual({ type: 'OPEN' })
 })
 
-it('peerjs: a key is a network, which must be listed in NETWORKS', () =>
+it('a key is a network, which must be listed in NETWORKS', () =>
   deployedWith({ NETWORKS: '' }, async () => {
     expect(await (await open('ada', 'token', 'invented')).closeReason).toContain('NETWORKS = "invented"')
   }))
 
-it('peerjs: refuses an invalid id, and gives no id if it is disabled', async () => {
+it('refuses an invalid id, and gives no id if it is disabled', async () => {
   expect(await (await open('from:x')).closeReason).toMatch(/^bad-request/)
   await deployedWith({ FEATURES: '' }, async () => {
     expect((await ask('/compat/peerjs/peerjs/id')).status).toBe(403)
   })
 })
 
-it('peerjs: a random id is free after a close, and reserved for a minute after a crash', async () => {
+it('a random id is free after a close, and reserved for a minute after a crash', async () => {
   const [closed, returning, gone] = [crypto.randomUUID(), crypto.randomUUID(), crypto.randomUUID()]
   const [leaving] = await Promise.all([peer(closed), peer(returning), peer(gone), peer('chosen')])
   leaving.socket.close(1000)

@@ -1,4 +1,4 @@
-// Attacks on the route of PeerJS over real connections. The long runs are larger.
+// Attacks the PeerJS route over real connections. The long runs do the same at a larger scale.
 
 import { expect, it } from 'vitest'
 import { hostileFrames } from '../../support/compat/attacks.ts'
@@ -6,10 +6,10 @@ import { attack } from '../../support/compat/long-runs.ts'
 import { diesOf } from '../../support/compat/wire.ts'
 import { PEER_SERVER, wire } from './library.ts'
 
-it('peerjs: hostile frames disturb no honest client', async () => {
+it('hostile frames do not disturb honest clients', async () => {
   expect((await attack(wire, (edge) => hostileFrames(wire, edge, 300, 1))).faults).toEqual([])
 })
 
-it('PeerServer: the original dies of one malformed frame', async () => {
+it('the original crashes on a single malformed frame', async () => {
   expect(await diesOf(PEER_SERVER, '/peerjs?key=peerjs&id=mallory&token=t', '{')).toBe(true)
 })

@@ -31,7 +31,7 @@ async function member(network: string, name: string, more = {}) {
   return client
 }
 
-it('tracker: after hibernation, offers go to each member in rotation, and answers come back', async () => {
+it('after hibernation, offers go to each member in rotation, and answers come back', async () => {
   const [bob, carol] = [await member('relay', 'bob'), await member('relay', 'carol')]
   await evictDurableObject(TRACKERS.getByName('relay/0'))
   const alice = await member('relay', 'alice', { offers: [OFFER] })
@@ -42,7 +42,7 @@ it('tracker: after hibernation, offers go to each member in rotation, and answer
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
-it('tracker: only a new member gets the short interval', async () => {
+it('only a new member gets the short interval', async () => {
   const client = await jsonClient('/compat/tracker?network=interval')
   for (let i = 1; i <= TRACKER_WARM_UP.announces; i++) {
     client.send(announce('new'))
@@ -50,7 +50,7 @@ it('tracker: only a new member gets the short interval', async () => {
   }
 })
 
-it('tracker: a scrape counts no member that stopped or closed its socket', async () => {
+it('a scrape does not count members that stopped or closed their sockets', async () => {
   const seeder = await member('counts', 'seeder', { left: 0 })
   const [stopped, closed] = [await member('counts', 'stopped'), await member('counts', 'closed')]
   stopped.send(announce('stopped', { event: 'stopped' }))
@@ -62,7 +62,7 @@ it('tracker: a scrape counts no member that stopped or closed its socket', async
   expect(await seeder.next()).toEqual({ action: 'scrape', files: {} })
 })
 
-it('tracker: hostile frames reach no member, and a malformed one closes only its own socket', async () => {
+it('hostile frames reach no member, and a malformed one closes only its own socket', async () => {
   const [bob, mallory] = [await member('hostile', 'bob'), await member('hostile', 'mallory')]
   for (const wrong of [null, 1, 'text', [null], [{ ...OFFER, offer: 1 }], { length: 1e9 }])
     for (const field of ['offers', 'answer', 'info_hash', 'peer_id'])
@@ -75,7 +75,7 @@ it('tracker: hostile frames reach no member, and a malformed one closes only its
   expect(await bob.next()).toEqual(announce('alice', OFFER))
 })
 
-it('tracker: a member still gets its answers after older sockets copy its peer id', async () => {
+it('a member still gets its answers after older sockets copy its peer id', async () => {
   const copies = await Promise.all(
     Array.from({ length: TRACKER_RECEIVERS_MAX }, () => member('copy', 'mallory')),
   )
@@ -91,7 +91,7 @@ it('tracker: a member still gets its answers after older sockets copy its peer i
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
-it('tracker: limits the swarms of a socket, also after hibernation', async () => {
+it('limits the swarms of a socket, even after hibernation', async () => {
   const client = await member('many', 'many')
   const join = (i: number) => client.send(announce('€', { info_hash: id(`€${i}`) }))
   for (let i = 1; i < TRACKER_SWARMS_MAX; i++) join(i)
@@ -101,7 +101,7 @@ it('tracker: limits the swarms of a socket, also after hibernation', async () =>
   expect(await client.next()).toHaveProperty('failure reason')
 })
 
-it('tracker: limits the open sockets of an address, and counts no silent socket', async () => {
+it('limits the open sockets of an address, and does not count silent ones', async () => {
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
     setSocketCaller(url, { address })
@@ -114,7 +114,7 @@ it('tracker: limits the open sockets of an address, and counts no silent socket'
   expect(await later(TRACKER_LIMITS.silenceMs + 1_000, () => statusFor('one'))).toBe(101)
 })
 
-it('tracker: a swarm spans several objects, also after all of them have hibernated', () =>
+it('a swarm spans several objects, even after all of them have hibernated', () =>
   deployedWith({ TRACKER_SHARDS: 3 }, async () => {
     const objects = [0, 1, 2].map((at) => TRACKERS.getByName(`wide/${at}`))
     const socketCounts = () =>

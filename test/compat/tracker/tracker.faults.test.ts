@@ -1,10 +1,10 @@
-// Attacks on the route of the tracker over real connections. The long runs are larger.
+// Attacks the tracker route over real connections. The long runs do the same at a larger scale.
 
 import { expect, it } from 'vitest'
 import { hostileFrames } from '../../support/compat/attacks.ts'
 import { attack } from '../../support/compat/long-runs.ts'
 import { wire } from './library.ts'
 
-it('tracker: hostile frames disturb no honest client', async () => {
+it('hostile frames do not disturb honest clients', async () => {
   expect((await attack(wire, (edge) => hostileFrames(wire, edge, 300, 1))).faults).toEqual([])
 })

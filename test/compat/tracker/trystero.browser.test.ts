@@ -4,7 +4,7 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { trystero } from './library.ts'
 
-it('Trystero clients: exchange data, also after a page and the edge are killed', {
+it('Trystero clients exchange data, even after a page and the edge are killed', {
   tags: ['slow'],
 }, async () => {
   await pagesRun(trystero, 2)

@@ -1,4 +1,5 @@
-// A y-webrtc application for test pages. It has two rooms on one socket, one with a password. A text counts as heard if both have it.
+// A y-webrtc application for test pages. It has two rooms on one socket, one with a password. A message counts as received once it is in
+// both rooms.
 
 import { WebrtcProvider } from 'y-webrtc'
 import { Doc } from 'yjs'

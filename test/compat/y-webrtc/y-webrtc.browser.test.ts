@@ -4,7 +4,7 @@ import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'
 import { app } from './library.ts'
 
-it('y-webrtc clients: sync two rooms over one socket, also after a page and the edge are killed', {
+it('y-webrtc clients sync two rooms over one socket, even after a page and the edge are killed', {
   tags: ['slow'],
 }, async () => {
   await pagesRun(app, 2)

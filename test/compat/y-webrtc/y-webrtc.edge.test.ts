@@ -22,7 +22,7 @@ async function subscriber(first: string, ...others: readonly string[]) {
   return { ...client, send, last, publish }
 }
 
-it('y-webrtc: subscriptions and their counts stay right over hibernation', async () => {
+it('subscriptions and their counts survive hibernation', async () => {
   const alice = await subscriber('a', 'b', ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')))
   const bob = await subscriber('a', 'b')
   bob.send({ type: 'unsubscribe', topics: ['a'] })
@@ -41,7 +41,7 @@ it('y-webrtc: subscriptions and their counts stay right over hibernation', async
   await expect.poll(alice.last).toEqual(published('b', 1))
 })
 
-it('y-webrtc: a hostile frame closes only its socket', async () => {
+it('a hostile frame closes only its socket', async () => {
   const alice = await subscriber('honest')
   const hostile = {
     malformed: [
@@ -66,14 +66,14 @@ it('y-webrtc: a hostile frame closes only its socket', async () => {
   await expect.poll(alice.last).toEqual(published('honest', 1))
 })
 
-it('y-webrtc: the subscribers of one address cannot multiply its frames without a limit', async () => {
+it('the subscribers of one address cannot multiply its frames without a limit', async () => {
   const address = { 'CF-Connecting-IP': '203.0.113.9' }
   const clients = await Promise.all(
     Array.from({ length: 10 }, () => compatClient('y-webrtc?network=fan', address)),
   )
   const hub = Y_WEBRTC_HUBS.getByName('fan/compat/y-webrtc')
   for (const { socket } of clients) socket.send('{"type":"subscribe","topics":["fan"]}')
-  // The clock stands still, so that no bucket refills. Each of these frames counts as 15 copies for each subscriber.
+  // The clock is frozen, so that no bucket refills. Each of these frames counts as 15 copies for each subscriber.
   await later(0, async () => {
     const frame = JSON.stringify({ type: 'publish', topic: 'fan', data: 'x'.repeat(60_000) })
     for (let round = 0; round < 30; round++) {
@@ -88,7 +88,7 @@ it('y-webrtc: the subscribers of one address cannot multiply its frames without 
   expect(copies).toBeLessThanOrEqual(COPIES_RATE.burst / 15)
 })
 
-it('y-webrtc: the count leaves out a client that stopped sending pings', async () => {
+it('the count leaves out a client that stopped sending pings', async () => {
   const [alice, silent] = [await subscriber('quiet'), await subscriber('quiet')]
   await later(Y_WEBRTC_LIMITS.silenceMs + 1_000, async () => {
     alice.publish('quiet')

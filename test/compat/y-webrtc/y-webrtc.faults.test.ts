@@ -1,4 +1,4 @@
-// Attacks on the route of y-webrtc over real connections. The long runs are larger.
+// Attacks the y-webrtc route over real connections. The long runs do the same at a larger scale.
 
 import { expect, it } from 'vitest'
 import { hostileFrames, slowReaders } from '../../support/compat/attacks.ts'
@@ -6,14 +6,14 @@ import { attack } from '../../support/compat/long-runs.ts'
 import { diesOf } from '../../support/compat/wire.ts'
 import { wire, Y_WEBRTC_SERVER } from './library.ts'
 
-it('y-webrtc: hostile frames disturb no honest client', async () => {
+it('hostile frames do not disturb honest clients', async () => {
   expect((await attack(wire, (edge) => hostileFrames(wire, edge, 300, 1))).faults).toEqual([])
 })
 
-it('y-webrtc: drops the frames for a subscriber that stops reading', async () => {
+it('drops the frames for a subscriber that stops reading', async () => {
   expect((await attack(wire, (edge) => slowReaders(wire, edge, 1))).faults).toEqual([])
 })
 
-it('y-webrtc: the original server dies of one malformed frame', async () => {
+it('the original server crashes on a single malformed frame', async () => {
   expect(await diesOf(Y_WEBRTC_SERVER, '/', '{')).toBe(true)
 })

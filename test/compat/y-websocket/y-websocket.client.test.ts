@@ -42,7 +42,7 @@ async function storedText(room: string): Promise<string> {
   return text.toString()
 }
 
-it('y-websocket: a kill loses no edit that was passed on, and offline edits merge afterwards', async () => {
+it('killing the edge loses no edit that was forwarded, and offline edits merge afterwards', async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
   for (let i = 0; i < 520; i++) alice.text.insert(i, `${i % 10}`)
@@ -58,7 +58,7 @@ it('y-websocket: a kill loses no edit that was passed on, and offline edits merg
   for (const { text } of [alice, bob]) await expect.poll(() => text.toString()).toBe(`a${before}b`)
 })
 
-it('y-websocket: a document of 4 MB survives a kill, and an update beyond the limit is refused', {
+it('a document of 4 MB survives a kill, and an update beyond the limit is refused', {
   tags: ['slow'],
 }, async () => {
   const room = crypto.randomUUID()
@@ -75,7 +75,7 @@ it('y-websocket: a document of 4 MB survives a kill, and an update beyond the li
   expect((await storedText(room)) === content).toBe(true)
 })
 
-it('y-websocket: awareness leaves with a socket, and returns when the client reconnects', async () => {
+it('an awareness state disappears with its socket, and returns when the client reconnects', async () => {
   const [alice, bob] = await syncedPair(crypto.randomUUID())
   const seen = () => bob.provider.awareness.getStates().get(alice.doc.clientID)
   // Clients renew their state after 15 s, which would hide a fault.
@@ -90,7 +90,7 @@ it('y-websocket: awareness leaves with a socket, and returns when the client rec
   await expect.poll(seen, soon).toEqual({ name: 'Alice' })
 })
 
-it('y-websocket: a malformed frame closes only its socket, and changes no text', async () => {
+it('a malformed frame closes only its socket, and changes no text', async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
   const evil = new Doc()
@@ -102,7 +102,7 @@ it('y-websocket: a malformed frame closes only its socket, and changes no text',
     new Uint8Array(20).fill(255),
     syncFrame('state-vector', Uint8Array.of(99)),
     awarenessFrame([{ client: 1, clock: 1, state: '{' }]),
-    // Yjs applies the text of the last one before it throws.
+    // Yjs applies the text in the last of these frames before it throws.
     ...Array.from(update, (_, length) => syncFrame('update', update.slice(0, length))),
   ]
   for (const frame of frames) {
@@ -118,7 +118,7 @@ it('y-websocket: a malformed frame closes only its socket, and changes no text',
   expect(await Promise.race([alice.closed, bob.closed, 'open'])).toBe('open')
 })
 
-it('y-websocket: a closed edge needs a token for the room', async () => {
+it('a closed edge needs a token for the room', async () => {
   await edge.restart(CLOSED)
   onTestFinished(() => edge.restart({}))
   const token = await createToken(TOKEN_SECRET, { rooms: ['ours'] })
@@ -127,7 +127,7 @@ it('y-websocket: a closed edge needs a token for the room', async () => {
   expect(await open('ours', { token }).synced).toBe(true)
 })
 
-it('y-websocket: a forged awareness clock does not lock its victim out', async () => {
+it('a forged awareness clock does not lock its victim out', async () => {
   const [alice, eve] = await syncedPair(crypto.randomUUID())
   const client = alice.doc.clientID
   eve.provider.ws?.send(awarenessFrame([{ client, clock: Number.MAX_SAFE_INTEGER, state: '{}' }]))

@@ -37,7 +37,7 @@ function keystrokes(count: number): readonly Uint8Array[] {
   return frames
 }
 
-it('y-websocket: after hibernation a new client gets the awareness states, and a close leaves no ghost', async () => {
+it('after hibernation a new client gets the awareness states, and a closed socket leaves no stale state', async () => {
   const [alice, bob] = [await open('sleepy'), await open('sleepy')]
   const entry = { client: 4_000_000_000, clock: 3, state: '{}' }
   alice.socket.send(awarenessFrame([entry]))
@@ -56,7 +56,7 @@ it('y-websocket: after hibernation a new client gets the awareness states, and a
   await expect.poll(carol.entries).toEqual([entry, { ...entry, state: null }])
 })
 
-it('y-websocket: a burst of updates takes a few writes, and small changes share a row', async () => {
+it('a burst of updates takes a few writes, and small changes share a row', async () => {
   const alice = await open('rows')
   const copy = new Doc()
   for (const frame of keystrokes(510)) alice.socket.send(frame)
@@ -73,19 +73,19 @@ it('y-websocket: a burst of updates takes a few writes, and small changes share 
   expect(rows.length).toBeLessThanOrEqual(2)
 })
 
-it('y-websocket: opening an empty document stores nothing', async () => {
+it('opening an empty document stores nothing', async () => {
   await open('empty')
   expect(await runInDurableObject(objectOf('empty'), (_, { storage }) => [...storage.kv.list()])).toEqual([])
 })
 
-it('y-websocket: an update with a gap makes the room request the missing edits', async () => {
+it('an update with a gap makes the room request the missing edits', async () => {
   const alice = await open('gap')
   for (const frame of keystrokes(2).slice(1)) alice.socket.send(frame)
   await expect.poll(() => alice.count('state-vector')).toBe(2)
   expect(alice.count('update')).toBe(0)
 })
 
-it('y-websocket: a socket receives no update after its access has ended', () =>
+it('a socket receives no update after its access has ended', () =>
   deployedWith(CLOSED, async () => {
     const until = async (ms: number) =>
       open(`expiry?token=${await createToken(TOKEN_SECRET, { expiresAt: new Date(Date.now() + ms) })}`)
@@ -130,23 +130,23 @@ async function storeEdit(room: string, staysConnected = false) {
   }
 }
 
-it('y-websocket: an open edge deletes a document after 30 days without a client', async () => {
+it('an open edge deletes a document after 30 days without a client', async () => {
   const isStoredAfter = await storeEdit('idle')
   expect(await isStoredAfter(30)).toBe(true)
   expect(await isStoredAfter(2)).toBe(false)
   expect(await (await storeEdit('idle'))(0), 'the name can be used again').toBe(true)
 })
 
-it('y-websocket: a document with a connected client does not expire', async () => {
+it('a document with a connected client does not expire', async () => {
   expect(await (await storeEdit('busy', true))(31)).toBe(true)
 })
 
-it('y-websocket: a setting keeps a document whose alarm is already set', async () => {
+it('changing the setting protects a document whose alarm is already set', async () => {
   const isStoredAfter = await storeEdit('kept')
   await deployedWith({ Y_WEBSOCKET_IDLE_DAYS: '0' }, async () => expect(await isStoredAfter(31)).toBe(true))
 })
 
-it('y-websocket: a document does not expire after it was opened on a closed edge', async () => {
+it('a document does not expire after it was opened on a closed edge', async () => {
   const isStoredAfter = await storeEdit('closed')
   await deployedWith(CLOSED, async () => {
     const bob = await open(`closed?token=${await createToken(TOKEN_SECRET, {})}`)

@@ -44,18 +44,18 @@ async function expectRefused(offered: readonly string[], code: RefusalCode, path
 }
 
 describe('admission to a room', () => {
-  it('room: admits a peer with a valid pass, at any place among the subprotocols', async () => {
+  it('admits a peer with a valid pass at any position among the subprotocols', async () => {
     const join = joinOf()
     const [version = '', hello = '', pass = ''] = await offerOf(join)
     await (await enters(join, [version, hello, pass])).welcomed()
     await (await enters(join, [pass, hello, version])).welcomed()
   })
 
-  it('room: refuses the pass of another peer', async () => {
+  it('refuses the pass of another peer', async () => {
     await expectRefused(joinSubprotocols(joinOf(), await passFor(newPeer())), 'pass-foreign')
   })
 
-  it('room: does not announce a join with a stolen pass to the members', async () => {
+  it('does not announce a join with a stolen pass to the members', async () => {
     const victim = await RoomSocket.join('victim')
     await victim.welcomed()
     const offered = joinSubprotocols(joinOf(victim.peer), await passFor(newPeer()))
@@ -64,7 +64,7 @@ describe('admission to a room', () => {
     expect([victim.closed, victim.frames.map(({ kind }) => kind)]).toEqual([undefined, ['welcome', 'roster']])
   })
 
-  it('room: refuses a pass of another network', async () => {
+  it('refuses a pass of another network', async () => {
     const join = joinOf()
     await expectRefused(await offerOf(join, { network: 'other' }), 'pass-foreign')
     await expectRefused(await offerOf(join), 'pass-foreign', '/v1/rooms/gate?network=other')
@@ -73,18 +73,18 @@ describe('admission to a room', () => {
     ).welcomed()
   })
 
-  it('room: refuses a pass that does not allow rooms', async () => {
+  it('refuses a pass that does not allow rooms', async () => {
     const capabilities = CAPABILITY.mail | CAPABILITY.records
     await expectRefused(await offerOf(joinOf(), { capabilities }), 'pass-foreign')
   })
 
-  it('room: refuses an expired pass', async () => {
+  it('refuses an expired pass', async () => {
     const join = joinOf()
     await expectRefused(await offerOf(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
     await (await enters(join, await offerOf(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
   })
 
-  it('room: refuses a pass that was changed, or issued with another secret', async () => {
+  it('refuses a pass that was changed, or issued with another secret', async () => {
     await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
@@ -103,7 +103,7 @@ describe('admission to a room', () => {
     }
   })
 
-  it('room: refuses a join without a pass, with two passes, or with a malformed pass', async () => {
+  it('refuses a join without a pass, with two passes, or with a malformed pass', async () => {
     const join = joinOf()
     const [version = '', hello = '', pass = ''] = await offerOf(join)
     await expectRefused([version, hello], 'pass-malformed')
@@ -115,7 +115,7 @@ describe('admission to a room', () => {
       await expectRefused([version, hello, PASS_SUBPROTOCOL_PREFIX + none], 'pass-malformed')
   })
 
-  it('room: ignores a pass in the URL', async () => {
+  it('ignores a pass in the URL', async () => {
     const join = joinOf()
     const pass = await passFor(join.peer)
     const [version = '', hello = ''] = joinSubprotocols(join, pass)
@@ -129,7 +129,7 @@ describe('admission to a room', () => {
 describe('rotation of PASS_SECRET', () => {
   const [first, second, third] = SECRETS
 
-  it('pass: stays valid after one rotation of the secret, but not after two', async () => {
+  it('a pass stays valid after one rotation of the secret, but not after two', async () => {
     const join = joinOf()
     const offered = await offerOf(join, { secret: first })
     await deployedWith({ PASS_SECRET: first }, async () => (await enters(join, offered)).welcomed())
@@ -147,13 +147,13 @@ describe('rotation of PASS_SECRET', () => {
     ['PASS_SECRET', ''],
     ['PASS_SECRET', 'short'],
     ['PASS_SECRET_PREVIOUS', 'short'],
-  ])('room: with %s = "%s", refuses all joins as misconfigured', async (name, value) => {
+  ])('with %s = "%s", refuses all joins as misconfigured', async (name, value) => {
     await deployedWith({ [name]: value }, async () => expectRefused(await offerOf(joinOf()), 'misconfigured'))
   })
 })
 
 describe('renewed pass', () => {
-  it('renewed pass: keeps its subject, network and rights, and lasts a full lifetime', async () => {
+  it('keeps its subject, network and rights, and lasts a full lifetime', async () => {
     const join = joinOf()
     const capabilities = CAPABILITY.rooms | CAPABILITY.records
     const expiresAtMs = Date.now() + 60_000
@@ -172,7 +172,7 @@ describe('renewed pass', () => {
     await (await enters(join, joinSubprotocols(join, pass), path)).welcomed()
   })
 
-  it('room: renews a pass after it was evicted from memory', async () => {
+  it('renews a pass after it was evicted from memory', async () => {
     const member = await RoomSocket.join('sleepy')
     await member.welcomed()
     await evictDurableObject(roomObject('sleepy'))
@@ -182,7 +182,7 @@ describe('renewed pass', () => {
     await (await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))).welcomed()
   })
 
-  it('renewed pass: has the rights of the newest socket if a session reconnects with fewer', async () => {
+  it('has the rights of the newest socket if a session reconnects with fewer', async () => {
     const join = joinOf()
     await (await enters(join, await offerOf(join))).welcomed()
     const again = await enters(join, await offerOf(join, { capabilities: CAPABILITY.rooms }))
@@ -191,7 +191,7 @@ describe('renewed pass', () => {
     expect(readPass((await again.next('pass')).pass)?.capabilities).toBe(CAPABILITY.rooms)
   })
 
-  it('room: limits the rate of pass renewals', async () => {
+  it('limits the rate of pass renewals', async () => {
     const member = await RoomSocket.join('greedy')
     await member.welcomed()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))

@@ -87,7 +87,7 @@ async function challengeOf(socket: RoomSocket): Promise<Challenge> {
 }
 
 describe('first visitor', () => {
-  it('first visitor: joins with a signed request, and gets its pass from the room', async () => {
+  it('joins with a signed request, and gets its pass from the room', async () => {
     const { join, request } = await newVisitor()
     const first = await enter(join, await request())
     const { pass } = await first.next('pass')
@@ -96,7 +96,7 @@ describe('first visitor', () => {
     await (await enter(join, pass)).welcomed()
   })
 
-  it('first visitor: with a wrong clock gets the time from the edge, and joins with its second request', async () => {
+  it('learns the time from the edge if its clock is wrong, and joins on the second attempt', async () => {
     const { join, request } = await newVisitor()
     for (const wrongMs of [-120_000, 86_400_000]) {
       const challenge = makeClientChallenge(Date.now() + wrongMs, random)
@@ -106,7 +106,7 @@ describe('first visitor', () => {
     }
   })
 
-  it('first visitor: must do a proof of work if its address has used up its free passes', async () => {
+  it('must do a proof of work if its address has used up its free passes', async () => {
     await deployedWith({ FREE_PASSES_PER_HOUR: '2', PROOF_OF_WORK_BITS: '3' }, async () => {
       const address = '192.0.2.77'
       for (let visit = 0; visit < 2; visit++) {
@@ -126,7 +126,7 @@ describe('first visitor', () => {
     })
   })
 
-  it('first visitor: must do a proof of work if no pass is free', async () => {
+  it('must do a proof of work if no pass is free', async () => {
     await deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '2' }, async () => {
       const { join, request } = await newVisitor()
       const challenge = await challengeOf(await enter(join, await request()))
@@ -137,7 +137,7 @@ describe('first visitor', () => {
 })
 
 describe('signed request', () => {
-  it('signed request: a copy cannot open a second socket', async () => {
+  it('cannot be replayed to open a second socket', async () => {
     const { join, request } = await newVisitor()
     const signed = await request()
     const first = await enter(join, signed)
@@ -146,7 +146,7 @@ describe('signed request', () => {
     expect(first.closed).toBeUndefined()
   })
 
-  it('signed request: is invalid for another room, session, network, edge or peer', async () => {
+  it('is invalid for another room, session, network, edge or peer', async () => {
     const { join, request } = await newVisitor()
     const made = [
       { room: 'another' },
@@ -160,7 +160,7 @@ describe('signed request', () => {
     expect((await refusedFor(await enter(thief, await request()))).code).toBe('pass-malformed')
   })
 
-  it('signed request: gets no pass over HTTP', async () => {
+  it('gets no pass over HTTP', async () => {
     const { request } = await newVisitor()
     const body = fromBase64url(await request()) as Uint8Array<ArrayBuffer>
     const response = await exports.default.fetch(`${ORIGIN}/v1/passes`, { method: 'POST', body })
@@ -171,7 +171,7 @@ describe('signed request', () => {
   })
 })
 
-it('signed request: its signature is checked only while the address has free passes', async () => {
+it('has its signature checked only while the address has free passes', async () => {
   await deployedWith({ FREE_PASSES_PER_HOUR: '3' }, async () => {
     const { join, request } = await newVisitor()
     const codes: string[] = []

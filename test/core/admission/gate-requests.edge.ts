@@ -1,4 +1,4 @@
-// Sends HTTP requests to the edge and opens sockets of rooms, from a given address.
+// Helpers that send HTTP requests and open room sockets from a chosen IP address.
 
 import { exports } from 'cloudflare:workers'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'

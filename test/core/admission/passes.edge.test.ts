@@ -1,4 +1,4 @@
-// Passes over HTTP, in workerd: which requests get a pass, which do not, and the cost.
+// Tests POST /v1/passes in workerd: which requests get a pass, which are refused, and how much CPU time the check takes.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -62,7 +62,7 @@ const easily = <T>(run: () => Promise<T>, settings = {}) =>
   deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '3', ...settings }, run)
 
 describe('POST /v1/passes', () => {
-  it('POST /v1/passes: needs no proof of work while the address has free passes', async () => {
+  it('needs no proof of work while the address has free passes', async () => {
     const challenge = await challengeOf()
     expect(readChallenge(challenge)?.bits).toBe(0)
     expect((await post(await requestOn(challenge))).status).toBe(200)
@@ -74,7 +74,7 @@ describe('POST /v1/passes', () => {
     })
   })
 
-  it('POST /v1/passes: gives a pass for a proof of work of the default difficulty', () =>
+  it('gives a pass for a proof of work of the default difficulty', () =>
     deployedWith({ FREE_PASSES_PER_HOUR: '0' }, async () => {
       const began = Date.now()
       const { status, headers, body } = await post(await requestOn(await challengeOf()))
@@ -86,7 +86,7 @@ describe('POST /v1/passes', () => {
       expect(body.expiresAt - Date.now()).toBeLessThanOrEqual(3_600_000)
     }))
 
-  it('POST /v1/passes: gives the same peer its pass again, a limited number of times', () =>
+  it('reissues a pass to the same peer a limited number of times', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
@@ -96,7 +96,7 @@ describe('POST /v1/passes', () => {
       await expectRefusal(post(body), 409, 'spent')
     }))
 
-  it('POST /v1/passes: refuses a challenge of another network or origin', () =>
+  it('refuses a challenge of another network or origin', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       await expectRefusal(post(body, 'other'), 403, 'foreign')
@@ -109,7 +109,7 @@ describe('POST /v1/passes', () => {
       )
     }))
 
-  it('POST /v1/passes: refuses an expired, forged or changed request', () =>
+  it('refuses an expired, forged or changed request', () =>
     easily(async () => {
       const keys = await edgeKeys(
         hash,
@@ -132,7 +132,7 @@ describe('POST /v1/passes', () => {
       await expectRefusal(post(body), 403, 'wrong-proof-of-work')
     }))
 
-  it('POST /v1/passes: refuses any other length or content type', async () => {
+  it('refuses any other length or content type', async () => {
     const body = new Uint8Array(PASS_REQUEST_BYTES)
     await expectRefusal(post(null), 400, 'malformed')
     await expectRefusal(post(body.subarray(1)), 400, 'malformed')
@@ -146,13 +146,13 @@ describe('POST /v1/passes', () => {
     expect([status, headers.get('Allow')]).toEqual([405, 'POST, OPTIONS'])
   })
 
-  it('POST /v1/passes: accepts a body without a type, which browsers send without a preflight', () =>
+  it('accepts a body without a type, which browsers send without a preflight', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       expect((await fetchEdge('/v1/passes?network=demo', { method: 'POST', body })).status).toBe(200)
     }))
 
-  it('POST /v1/passes: accepts a body in several parts', () =>
+  it('accepts a body in several parts', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       const pieces = new ReadableStream<Uint8Array>({
@@ -168,7 +168,7 @@ describe('POST /v1/passes', () => {
 describe('PASS_SECRET', () => {
   const [first, second, third] = SECRETS
 
-  it('PASS_SECRET: can be rotated while clients stay connected and requests are in progress', async () => {
+  it('can be rotated while clients stay connected and requests are in progress', async () => {
     const ringOf = async (current: string, previous: string) => ({
       current: await edgeKeys(hash, parseSecret(current) as Uint8Array),
       previous: await edgeKeys(hash, parseSecret(previous) as Uint8Array),
@@ -192,7 +192,7 @@ describe('PASS_SECRET', () => {
     })
   })
 
-  it('PASS_SECRET: is required for challenges and passes', async () => {
+  it('is required for challenges and passes', async () => {
     await deployedWith({ PASS_SECRET: '' }, async () => {
       await expectRefusal(fetchEdge('/v1/bootstrap'), 500, 'misconfigured')
       await expectRefusal(post(new Uint8Array(PASS_REQUEST_BYTES)), 500, 'misconfigured')
@@ -218,7 +218,7 @@ describe('PASS_SECRET', () => {
 })
 
 describe('cost of a pass', () => {
-  it('cost of a pass: the edge checks a request in less than 10 ms', async () => {
+  it('the edge checks a request in less than 10 ms', async () => {
     const challenge = readChallenge(await challengeOf())
     if (challenge === undefined) throw new Error('no challenge')
     const { place, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
@@ -249,7 +249,7 @@ describe('cost of a pass', () => {
 })
 
 describe('origins of the edge', () => {
-  it('POST /v1/passes: a proxy under another name gets no pass with the request of its visitor', () =>
+  it('a proxy on another origin cannot get a pass by forwarding the request of a visitor', () =>
     deployedWith({ PROOF_OF_WORK_BITS: 0 }, async () => {
       const [proxy, own] = ['http://proxy.example.com', 'http://localhost:8787']
       const signed = await deployedWith({ EDGE_ORIGINS: proxy }, async () =>

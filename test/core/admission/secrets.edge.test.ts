@@ -15,7 +15,7 @@ const LOGS = ['log', 'info', 'warn', 'error', 'debug', 'trace'] as const
 
 afterEach(() => vi.restoreAllMocks())
 
-it('responses and log lines: never contain a secret, a token or a pass', () =>
+it('responses and log lines never contain a secret, a token or a pass', () =>
   administered(
     async () => {
       const said: string[] = []

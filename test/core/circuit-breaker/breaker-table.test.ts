@@ -1,4 +1,4 @@
-// Circuit breakers of a class of objects and of single objects.
+// Tests how the circuit breaker of a class interacts with the breakers of its individual objects.
 
 import { describe, expect, it } from 'vitest'
 import { BreakerTable, type ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -32,7 +32,7 @@ function scene(objectsMax?: number) {
 }
 
 describe('breaker table', () => {
-  it('breaker table: one failing object does not open the breaker of its class', () => {
+  it('one failing object does not open the breaker of its class', () => {
     const one = scene()
     // All calls begin before the first one fails, so they are not probes of an open breaker.
     const calls = Array.from({ length: 500 }, () => one.begins('bad'))
@@ -46,7 +46,7 @@ describe('breaker table', () => {
     expect([one.refusedBy('bad'), one.table.state]).toEqual(['object', 'closed'])
   })
 
-  it('breaker table: a refusal names its breaker, and a retry time with jitter', () => {
+  it('a refusal names its breaker, and a retry time with jitter', () => {
     const table = new BreakerTable(() => 0)
     const fails = (name: string) => {
       const verdict = table.tryCall(name, START)
@@ -58,13 +58,13 @@ describe('breaker table', () => {
     expect(table.tryCall('good', START)).toEqual({ pass: false, by: 'class', retryAfterMs: 750 })
   })
 
-  it('breaker table: opens the class for a few failing objects whose own breakers are closed', () => {
+  it('opens the class breaker when several objects fail while their own breakers are still closed', () => {
     const one = scene()
     for (let i = 0; i < 20; i++) one.call(`object ${i % 5}`, 'failed')
     expect(one.refusedBy('another')).toBe('class')
   })
 
-  it('breaker table: two good calls in a row to a bad object close its breaker and that of the class', () => {
+  it('closes the breakers of an object and its class after two successful calls in a row', () => {
     const one = scene()
     for (let i = 0; i < 5; i++) one.call('bad', 'failed')
     for (let i = 0; i < 15; i++) one.call(`object ${i}`, 'failed')
@@ -76,7 +76,7 @@ describe('breaker table', () => {
     expect(one.table.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 
-  it('breaker table: ignores a call whose caller went away', () => {
+  it('ignores a call whose caller went away', () => {
     const one = scene()
     const call = one.begins('slow') as ObjectCall
     one.nowMs += 60_000
@@ -84,7 +84,7 @@ describe('breaker table', () => {
     expect(one.table.objects().closed).toBe(0)
   })
 
-  it('breaker table: refuses all calls when all objects fail, and recovers', () => {
+  it('refuses all calls when all objects fail, and recovers', () => {
     const one = scene()
     let passed = 0
     for (let i = 0; i < 100; i++) if (one.call(`object ${i}`, 'failed')) passed++
@@ -98,7 +98,7 @@ describe('breaker table', () => {
     expect([one.table.state, one.refusedBy('fourth')]).toEqual(['closed', undefined])
   })
 
-  it('breaker table: a refusal by the class does not use up the probe of an object', () => {
+  it('a refusal by the class does not use up the probe of an object', () => {
     const one = scene()
     for (let i = 0; i < 5; i++) one.call('bad', 'failed')
     for (let i = 0; i < 30; i++) one.call(`object ${i}`, 'failed')
@@ -110,7 +110,7 @@ describe('breaker table', () => {
     expect(one.table.objects().open).toBe(0)
   })
 
-  it('breaker table: keeps state only for objects that failed recently, up to a limit', () => {
+  it('keeps state only for objects that failed recently, up to a limit', () => {
     const one = scene(3)
     for (let i = 0; i < 1_000; i++) one.call(`good ${i}`)
     expect(one.table.objects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })

@@ -16,7 +16,7 @@ async function joinRefusal(room: string) {
 }
 
 describe('circuit breaker of a class', () => {
-  it('circuit breaker: refuses joins while a class of objects fails, but the health route still calls it', async () => {
+  it('the circuit breaker refuses joins while a class of objects fails, but the health route still calls it', async () => {
     const failing = vi.spyOn(SignalingRoom.prototype, 'fetch').mockImplementation(() => {
       throw new Error('no room')
     })

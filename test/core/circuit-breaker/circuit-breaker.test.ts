@@ -46,7 +46,7 @@ function scene(config: Partial<typeof BREAKER> = {}) {
 }
 
 describe('closed breaker', () => {
-  it('closed breaker: stays closed while fewer than half of the calls fail', () => {
+  it('stays closed while fewer than half of the calls fail', () => {
     const one = scene()
     for (let i = 0; i < 100; i++) one.calls(i % 5 > 2 ? 'failed' : 'succeeded')
     expect(one.breaker.state).toBe('closed')
@@ -55,7 +55,7 @@ describe('closed breaker', () => {
     expect(half.breaker.state).toBe('open')
   })
 
-  it('closed breaker: opens at the fifth failure, not before, and says when to retry', () => {
+  it('opens at the fifth failure, not before, and says when to retry', () => {
     const one = scene()
     one.calls('failed', 4)
     expect(one.breaker.state).toBe('closed')
@@ -66,7 +66,7 @@ describe('closed breaker', () => {
     expect(one.refusal()).toBe(600)
   })
 
-  it('closed breaker: opens for calls that succeed too slowly', () => {
+  it('opens for calls that succeed too slowly', () => {
     const one = scene({ windowMs: 60_000 })
     one.calls('succeeded', 4, BREAKER.slowMs)
     expect(one.breaker.state).toBe('closed')
@@ -77,7 +77,7 @@ describe('closed breaker', () => {
     expect(fast.breaker.state).toBe('closed')
   })
 
-  it('closed breaker: ignores calls from before its window', () => {
+  it('ignores calls from before its window', () => {
     const one = scene()
     one.calls('failed', 4)
     one.nowMs += BREAKER.windowMs
@@ -86,7 +86,7 @@ describe('closed breaker', () => {
     expect(one.breaker.counts(one.nowMs)).toMatchObject({ calls: 4, failed: 4 })
   })
 
-  it('closed breaker: opens at a failed call, not at a good one that reaches the minimum count', () => {
+  it('does not open when a successful call reaches the minimum count, only when a call fails', () => {
     const one = scene()
     one.calls('failed', 4)
     one.calls('succeeded')
@@ -95,7 +95,7 @@ describe('closed breaker', () => {
     expect(one.breaker.state).toBe('open')
   })
 
-  it('closed breaker: forgets calls gradually, and each call only once', () => {
+  it('forgets calls gradually, and each call only once', () => {
     const one = scene()
     const counts = () => one.breaker.counts(one.nowMs)
     one.calls('failed', 2, 0)
@@ -110,7 +110,7 @@ describe('closed breaker', () => {
     expect(counts()).toEqual({ calls: 2, failed: 0, bad: 0, late: 0 })
   })
 
-  it('closed breaker: ignores calls whose caller went away', () => {
+  it('ignores calls whose caller went away', () => {
     const one = scene()
     one.calls('inconclusive', 100)
     expect(one.breaker.counts(one.nowMs).calls).toBe(0)
@@ -118,7 +118,7 @@ describe('closed breaker', () => {
 })
 
 describe('open breaker', () => {
-  it('open breaker: allows one probe after its time, and no other call beside it', () => {
+  it('allows exactly one probe once its open period is over', () => {
     const one = scene()
     one.opens()
     one.nowMs += 999
@@ -134,7 +134,7 @@ describe('open breaker', () => {
     expect(one.breaker.health(one.nowMs)).toBe('healthy')
   })
 
-  it('open breaker: doubles its time with each failed probe, up to a limit', () => {
+  it('doubles its open period with each failed probe, up to a limit', () => {
     const one = scene()
     one.opens()
     for (const openMs of [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]) {
@@ -149,7 +149,7 @@ describe('open breaker', () => {
     expect(one.refusal()).toBe(1_000)
   })
 
-  it('open breaker: a slow probe counts as failed, and so does one that never ends', () => {
+  it('a slow probe counts as failed, and so does one that never ends', () => {
     const slow = scene()
     slow.opens()
     slow.nowMs += 1_000
@@ -165,7 +165,7 @@ describe('open breaker', () => {
     expect(lost.breaker.state).toBe('open')
   })
 
-  it('open breaker: closes after good probes in a row, and a failed one restarts the count', () => {
+  it('closes after good probes in a row, and a failed one restarts the count', () => {
     const one = scene()
     one.opens()
     one.nowMs += 1_000
@@ -176,7 +176,7 @@ describe('open breaker', () => {
     expect(one.breaker.state).toBe('half-open')
   })
 
-  it('open breaker: allows the next probe if the caller of the last one went away', () => {
+  it('allows the next probe if the caller of the last one went away', () => {
     const one = scene()
     one.opens()
     one.nowMs += 1_000
@@ -185,7 +185,7 @@ describe('open breaker', () => {
     expect(one.breaker.state).toBe('closed')
   })
 
-  it('open breaker: ignores calls that began before it opened', () => {
+  it('ignores calls that began before it opened', () => {
     const one = scene()
     const old = Array.from({ length: 20 }, () => one.begins())
     one.opens()
@@ -198,7 +198,7 @@ describe('open breaker', () => {
     expect(one.refusal()).toBe(2_000)
   })
 
-  it('open breaker: after it closes, it still ignores calls that began before it opened', () => {
+  it('after it closes, it still ignores calls that began before it opened', () => {
     const one = scene()
     const old = Array.from({ length: 20 }, () => one.begins())
     one.opens()
@@ -209,7 +209,7 @@ describe('open breaker', () => {
     expect(one.breaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 
-  it('open breaker: its time has jitter, so that clients probe at different times', () => {
+  it('adds jitter to its open period, so that callers probe at different times', () => {
     const openForMs = (random: number) => {
       const breaker = new CircuitBreaker(BREAKER, () => random)
       for (let i = 0; i < 5; i++) breaker.recordUntracked(START, 'failed', START)
@@ -227,7 +227,7 @@ describe('health', () => {
     return one.breaker.health(one.nowMs)
   }
 
-  it('health: is healthy from 95 % fast successes, degraded from 80 %, and unhealthy below', () => {
+  it('is healthy from 95 % fast successes, degraded from 80 %, and unhealthy below', () => {
     expect(healthAfter()).toBe('unknown')
     expect(healthAfter(['succeeded', 95, 10], ['failed', 5, 10])).toBe('healthy')
     expect(healthAfter(['succeeded', 94, 10], ['failed', 6, 10])).toBe('degraded')
@@ -237,7 +237,7 @@ describe('health', () => {
     expect(healthAfter(['succeeded', 94, 10], ['succeeded', 6, 501])).toBe('degraded')
   })
 
-  it('health: is unhealthy while the breaker is not closed, and unknown without recent calls', () => {
+  it('is unhealthy while the breaker is not closed, and unknown without recent calls', () => {
     const one = scene()
     one.opens()
     one.nowMs += 60_000
@@ -251,7 +251,7 @@ describe('health', () => {
   })
 })
 
-it('circuit breaker: for random calls, allows one probe at a time, no call while open, and recovers', () => {
+it('for random calls, allows one probe at a time, no call while open, and recovers', () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
     outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'inconclusive'),

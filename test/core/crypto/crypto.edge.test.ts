@@ -1,6 +1,5 @@
-// Compares all implementations of the cryptography in workerd. The Worker itself contains only the
-// platform’s (test/project/worker-bundle.test.ts). This test adds JavaScript’s, to check the
-// platform.
+// Compares the cryptography implementations in workerd. The Worker ships only the platform's (see test/project/worker-bundle.test.ts), and
+// this test checks it against the JavaScript one.
 
 import { describe, expect, it } from 'vitest'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
@@ -22,7 +21,7 @@ const KNOWN = [
 ] as const
 
 describe('cryptography in workerd', () => {
-  it('cryptography: WebCrypto and noble give the same results in workerd', SLOW, async () => {
+  it('WebCrypto and noble give the same results in workerd', SLOW, async () => {
     const report: Report = await differential(await everySuite())
     const { native } = report.status
     expect(KNOWN).toContainEqual(native)
@@ -36,7 +35,7 @@ describe('cryptography in workerd', () => {
     })
   })
 
-  it('cryptography: the suite of the Worker gives the same results', async () => {
+  it('the suite of the Worker gives the same results', async () => {
     const { pure } = await everySuite()
     const platform = await platformSuite(crypto.subtle as unknown as Subtle)
     const report = await differential({ pure, platform: { ...pure, ...platform } })

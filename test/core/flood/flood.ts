@@ -1,6 +1,5 @@
-// Floods an edge while honest people use it, and measures their delays before, during and after.
-// The three processes share one machine, so the flood takes CPU time from the edge. Real attackers
-// bring their own.
+// Floods an edge while honest users are on it, and measures their latency before, during and after the flood. The three processes share one
+// machine, so the flood takes CPU time from the edge, which real attackers would not.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { cpuSeconds } from '../../../bench/process-cost.ts'
@@ -14,7 +13,7 @@ export interface FloodTerms {
   readonly perSecond: number
   readonly calmMs: number
   readonly floodMs: number
-  /** False: leaves out the attacks that need a valid pass. Default: true. */
+  /** Whether to include the attacks that need a valid pass. Defaults to true. */
   readonly hasPasses?: boolean
   readonly vars?: EdgeVars
   /** Runs from the start of the flood until the signal aborts. */

@@ -1,6 +1,5 @@
-// Honest people while an edge is flooded, as a separate process. Members of rooms send requests to
-// each other and answer them. New visitors get a pass and join. The parent ends each phase with a
-// `phase` message, and receives its counts.
+// A separate process that simulates honest users during a flood. Room members send each other requests and respond to them, while new
+// visitors get a pass and join. The parent ends each phase with a `phase` message, and receives that phase's counts.
 
 import { randomBytes } from 'node:crypto'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
@@ -32,8 +31,8 @@ const NEWCOMER_EVERY_MS = 500
 /** A request without an answer in this time counts as failed. */
 const LATE_MS = 5_000
 /**
- * A visitor that has not joined in this time counts as failed. `connect()` tries as long. Failed
- * and unanswered joins are repeated after `AGAIN_MS`.
+ * A visitor that has not joined in this time counts as failed. `connect()` has the same timeout. Failed and unanswered joins are repeated
+ * after `AGAIN_MS`.
  */
 const ARRIVE_LATE_MS = 30_000
 const AGAIN_MS = 1_000
@@ -152,10 +151,7 @@ async function arrive(port: number, person: number): Promise<void> {
   of.left++
 }
 
-/**
- * Joins as a first visitor: with a signed request, and with another if the edge requires proof of
- * work or has another time.
- */
+/** Joins as a first-time visitor with a signed request. Sends a second request if the edge requires proof of work or its clock differs. */
 async function enter(port: number, person: number): Promise<Member> {
   const room = `visit-${person}`
   const join = { ...newJoin(), peer: await peerIdOf(suite.hash, key.publicKey) }

@@ -53,7 +53,7 @@ interface Attacker {
   /** The same peer and pass for all attempts. Another pass would cost another proof of work. */
   readonly offered: string
   socket: Socket | undefined
-  /** True after it connected. From then on it reads nothing. */
+  /** True once the attacker has connected, after which it stops reading. */
   silent: boolean
 }
 

@@ -1,4 +1,4 @@
-// The measurements of honest people in one phase.
+// What the honest users measured during one phase.
 
 export interface Counted {
   readonly waits: number[]

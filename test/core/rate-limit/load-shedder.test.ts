@@ -1,5 +1,4 @@
-// When an isolate is overloaded, for how long, and what each address and peer may still request.
-// Also the extra difficulty of the proof of work for an address with many requests.
+// Tests when an isolate counts as overloaded and which requests it still admits, and the extra proof of work for busy addresses.
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
@@ -14,7 +13,7 @@ import {
 
 const AT = 1_000_000
 
-it('overload: begins above the limit for one second, and lasts some seconds longer', () => {
+it('an overload begins after one second above the limit, and lasts a few seconds longer', () => {
   const shedder = new LoadShedder()
   const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
   expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(Array(6).fill(false))
@@ -23,18 +22,18 @@ it('overload: begins above the limit for one second, and lasts some seconds long
   expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS)).toBe(false)
 })
 
-it('overload: lasts as long as the flood', () => {
+it('an overload lasts as long as the flood', () => {
   const shedder = new LoadShedder()
   for (let ms = 0; ms < 60_000; ms += 100) shedder.countArrival(5, AT + ms)
   expect(shedder.countArrival(5, AT + 60_000 + OVERLOAD_HOLD_MS - 1_000)).toBe(true)
 })
 
-it('overload: never begins if the limit is off', () => {
+it('an overload never begins if the limit is disabled', () => {
   const shedder = new LoadShedder()
   for (let n = 0; n < 1_000; n++) expect(shedder.countArrival(0, AT)).toBe(false)
 })
 
-it('overloaded isolate: allows each address the requests of one page load, and more over time', () => {
+it('an overloaded isolate allows each address the requests of one page load, and more over time', () => {
   const shedder = new LoadShedder()
   const waits = () => Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
   expect(waits()).toEqual(Array(OVERLOAD_ADDRESS_BURST).fill(0))
@@ -45,26 +44,26 @@ it('overloaded isolate: allows each address the requests of one page load, and m
   expect(shedder.addressWaitMs('one', AT + waitMs)).toBe(0)
 })
 
-it('overloaded isolate: limits each peer separately', () => {
+it('an overloaded isolate limits each peer separately', () => {
   const shedder = new LoadShedder()
   for (let n = 0; n < OVERLOAD_PEER_BURST; n++) expect(shedder.peerWaitMs('peer', AT)).toBe(0)
   expect(shedder.peerWaitMs('peer', AT)).toBeGreaterThan(0)
   expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
 })
 
-it('proof of work: costs one more bit for each eighth of the burst above a quarter, up to four', () => {
+it('the proof of work costs one more bit for each eighth of the burst above a quarter, up to four', () => {
   const shares = [0, 0.25, 0.26, 0.375, 0.38, 0.625, 0.75, 1]
   expect(shares.map(extraWorkBits)).toEqual([0, 0, 1, 1, 2, 3, 4, 4])
 })
 
 describe('load shedding', () => {
-  it('load shedder: refuses no request at low load', () => {
+  it('refuses no request at low load', () => {
     const shedder = new LoadShedder()
     for (let i = 0; i < 100; i++)
       for (const priority of PRIORITIES) expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
   })
 
-  it('load shedder: refuses low priorities first and most, and critical requests never', () => {
+  it('refuses more requests the lower their priority, and never refuses critical ones', () => {
     const shedder = new LoadShedder()
     const shed = { critical: 0, high: 0, normal: 0, low: 0 }
     for (let i = 0; i < 750; i++)
@@ -77,7 +76,7 @@ describe('load shedding', () => {
     expect([shedder.inFlight('critical'), shedder.inFlight('high')]).toEqual([750, 250])
   })
 
-  it('load shedder: limits a priority to its share only while the total load is above its threshold', () => {
+  it('limits a priority to its share only while the total load is above its threshold', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, false, 0, 100) === 0
     for (let i = 0; i < 42; i++) enters('critical')
@@ -86,7 +85,7 @@ describe('load shedding', () => {
     expect([enters('low'), enters('low')]).toEqual([true, false])
   })
 
-  it('load shedder: forgets a request that has not ended after IN_FLIGHT_MS_MAX', () => {
+  it('forgets a request that has not ended after IN_FLIGHT_MS_MAX', () => {
     const shedder = new LoadShedder()
     const enters = (nowMs: number) => shedder.enter('low', false, nowMs, 1) === 0
     expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([true, false, true])
@@ -94,12 +93,12 @@ describe('load shedding', () => {
     expect(shedder.inFlight('low')).toBe(0)
   })
 
-  it('load shedder: admits one request of each priority even at the lowest limit', () => {
+  it('admits one request of each priority even at the lowest limit', () => {
     const shedder = new LoadShedder()
     expect([1, 2].map(() => shedder.enter('low', true, 0, 1) === 0)).toEqual([true, false])
   })
 
-  it('load shedder: limits each priority to its share while a dependency is slow', () => {
+  it('limits each priority to its share while a dependency is slow', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, true, 0, 75) === 0
     for (const [priority, share] of [

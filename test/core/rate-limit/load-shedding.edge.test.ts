@@ -1,4 +1,4 @@
-// Load shedding in an overloaded isolate. The clock stands still.
+// Load shedding in an overloaded isolate. The clock is frozen.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -19,7 +19,7 @@ describe('overloaded isolate', () => {
   const PRESSED = { OVERLOAD_REQUESTS_PER_SECOND: 4 }
   const earlyCount = () => counters.refusals.values.get('code="rate-limited",over="early"') ?? 0
 
-  it('overloaded isolate: allows each address the requests of one page load, and refuses the rest', () =>
+  it('allows each address the requests of one page load, and refuses the rest', () =>
     deployedWith(PRESSED, async () => {
       // Moves to a new second, so that earlier requests do not count.
       vi.mocked(Date.now).mockReturnValue(Date.now() + 1_000)
@@ -45,7 +45,7 @@ describe('overloaded isolate', () => {
       expect((await ask('/v1/bootstrap')).status).toBe(200)
     }))
 
-  it('overloaded isolate: answers preflights, because browsers send the pass after them', () =>
+  it('answers preflights, because browsers send the pass after them', () =>
     deployedWith({ ...PRESSED, ORIGINS: 'https://app.example' }, async () => {
       const from = newAddress()
       const preflight = (Origin: string) =>
@@ -74,7 +74,7 @@ describe('overloaded isolate', () => {
       expect((await ask('/v1/turn', { from, method: 'OPTIONS' })).code).toBe('rate-limited')
     }))
 
-  it('overloaded isolate: gives peers with a valid pass a limit of their own', () =>
+  it('gives peers with a valid pass a limit of their own', () =>
     deployedWith(PRESSED, async () => {
       const from = newAddress()
       for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) await ask('/v1/bootstrap', { from })
@@ -100,7 +100,7 @@ describe('overloaded isolate', () => {
       expect(answered.at(-1)).toBe('rate-limited')
     }))
 
-  it('overloaded isolate: refuses nothing if the limit is off', () =>
+  it('refuses nothing if the limit is off', () =>
     deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       // Below the limit of Cloudflare’s own rate limiter.

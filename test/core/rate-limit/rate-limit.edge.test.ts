@@ -1,5 +1,4 @@
-// The rate limits and request filters of the Worker, and the count of refusals. The clock stands
-// still, so a slow machine earns no tokens.
+// The rate limits and request filters of the Worker, and the count of refusals. The clock is frozen, so a slow machine earns no tokens.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -25,7 +24,7 @@ beforeEach(() => {
 afterEach(() => vi.restoreAllMocks())
 
 describe('address', () => {
-  it('address: can spend half of its burst on reads, and all of it on critical requests', () =>
+  it('can spend half of its burst on reads, and all of it on critical requests', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
       const reads = () => ask('/v1/bootstrap', { from })
@@ -41,7 +40,7 @@ describe('address', () => {
       expect((await reads()).status).toBe(200)
     }))
 
-  it('IPv6 address: is counted by its first 64 bits', () =>
+  it('an IPv6 address is counted by its first 64 bits', () =>
     deployedWith(ONE, async () => {
       await codes(() => ask('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
       expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe('rate-limited')
@@ -64,18 +63,18 @@ describe('address', () => {
     ).toBe(counted)
   })
 
-  it('unknown address: is limited if RATE_LIMIT_LOCAL is on', () =>
+  it('an unknown address is limited if RATE_LIMIT_LOCAL is on', () =>
     deployedWith({ ...ONE, RATE_LIMIT_LOCAL: 'on' }, async () => {
       expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
     }))
 
-  it('address: has no limit if RATE_ADDRESS_PER_SECOND is 0', () =>
+  it('has no limit if RATE_ADDRESS_PER_SECOND is 0', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(Array(20).fill(undefined))
     }))
 
-  it('address: with many requests must do a harder proof of work', () =>
+  it('must do a harder proof of work after many requests', () =>
     deployedWith(
       { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 },
       async () => {
@@ -91,7 +90,7 @@ describe('address', () => {
       },
     ))
 
-  it('address: over SOCKETS_PER_ADDRESS_MAX gets edge-busy, with the time to wait', () =>
+  it('gets edge-busy and a retry delay when it exceeds SOCKETS_PER_ADDRESS_MAX', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
       for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // These open no sockets.
@@ -101,13 +100,13 @@ describe('address', () => {
       expect((await third.closing()).reason).toBe('edge-busy')
     }))
 
-  it('address: can open any number of sockets if SOCKETS_PER_ADDRESS_MAX is 0', () =>
+  it('can open any number of sockets if SOCKETS_PER_ADDRESS_MAX is 0', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 0 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
       await (await enters('unlimited', from)).welcomed()
     }))
 
-  it('address: is also limited by the room', () =>
+  it('is also limited by the room', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const comes = async (address: string) => {
         const join = newJoin()
@@ -138,7 +137,7 @@ describe('address', () => {
         .toBe('in')
     }))
 
-  it('address: over its rate limit gets rate-limited on sockets', () =>
+  it('has its sockets refused when it exceeds its rate limit', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
       await codes(() => ask('/metrics', { from }), 10)
@@ -148,7 +147,7 @@ describe('address', () => {
 })
 
 describe('network and peer', () => {
-  it('network: has its own limit, so a busy one does not delay others', () =>
+  it('a network has its own limit, so a busy one does not delay others', () =>
     deployedWith(
       { RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
       async () => {
@@ -159,7 +158,7 @@ describe('network and peer', () => {
       },
     ))
 
-  it('peer: has its own limit, at any address', () =>
+  it('a peer has its own limit, at any address', () =>
     deployedWith(
       { RATE_PEER_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
       async () => {
@@ -177,7 +176,7 @@ describe('network and peer', () => {
 })
 
 describe('Cloudflare’s rate limiter', () => {
-  it('Cloudflare’s rate limiter: is asked first if there is one, except for critical requests', () =>
+  it('is asked first if there is one, except for critical requests', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       const got = await codes(() => ask('/v1/bootstrap', { from }), 52)
@@ -188,7 +187,7 @@ describe('Cloudflare’s rate limiter', () => {
 })
 
 describe('request filter', () => {
-  it('request filter: refuses an invalid or too large Content-Length without reading the body', async () => {
+  it('refuses an invalid or too large Content-Length without reading the body', async () => {
     const put = (length: string) =>
       ask('/v1/passes', { method: 'POST', headers: { 'Content-Length': length } })
     expect((await put(`${REQUEST_BYTES_MAX + 1}`)).code).toBe('too-large')
@@ -197,7 +196,7 @@ describe('request filter', () => {
     expect((await ask('/health', { method: 'PATCH' })).code).toBe('method-not-allowed')
   })
 
-  it('request filter: allows only pages of the origins in ORIGINS, and names the origin to browsers', () =>
+  it('allows only pages of the origins in ORIGINS, and names the origin to browsers', () =>
     deployedWith({ ORIGINS: 'https://app.example, https://other.example' }, async () => {
       const page = (Origin: string) => ask('/v1/bootstrap', { headers: { Origin } })
       const ours = await page('https://app.example')
@@ -219,7 +218,7 @@ describe('request filter', () => {
 
   const from = (country?: string, asn?: number) => ask('/v1/bootstrap', { cf: { country, asn } })
 
-  it('request filter: allows or denies countries, and an allow-list refuses unknown ones', async () => {
+  it('allows or denies countries, and an allow-list refuses unknown ones', async () => {
     await deployedWith({ COUNTRIES: 'DE,FR' }, async () => {
       expect((await from('DE')).status).toBe(200)
       expect((await from('US')).code).toBe('country-denied')
@@ -233,7 +232,7 @@ describe('request filter', () => {
     })
   })
 
-  it('request filter: allows or denies autonomous systems', () =>
+  it('allows or denies autonomous systems', () =>
     deployedWith({ ASNS: '!64496,!64497' }, async () => {
       expect((await from('DE', 64_496)).code).toBe('asn-denied')
       expect((await from('DE', 64_498)).status).toBe(200)
@@ -241,7 +240,7 @@ describe('request filter', () => {
 })
 
 describe('refusal', () => {
-  it('refusals: are counted by code, over HTTP and on sockets', async () => {
+  it('refusals are counted by code, over HTTP and on sockets', async () => {
     const of = (code: string, over: string) =>
       counters.refusals.values.get(`code="${code}",over="${over}"`) ?? 0
     const all = () => [of('not-found', 'http'), of('bad-request', 'socket')]

@@ -16,7 +16,7 @@ const EDGES = JSON.stringify([
 ])
 
 describe('GET /v1/bootstrap', () => {
-  it('GET /v1/bootstrap: lists this edge first, then the others by distance', async () => {
+  it('lists this edge first, then the others by distance', async () => {
     await deployedWith({ EDGES }, async () => {
       const { region, relays } = await bootstrap('', { continent: 'AS', longitude: '139' })
       expect(region).toBe('apac')
@@ -34,7 +34,7 @@ describe('GET /v1/bootstrap', () => {
     })
   })
 
-  it('GET /v1/bootstrap: omits the region of the client if it is unknown', async () => {
+  it('omits the region of the client if it is unknown', async () => {
     expect('region' in (await bootstrap())).toBe(false)
   })
 })

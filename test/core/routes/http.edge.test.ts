@@ -22,7 +22,7 @@ const ask = async (path: string, init?: RequestInit) => {
 const CLASSES = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
 
 describe('GET /health', () => {
-  it('GET /health: gives an anonymous caller the status alone', async () => {
+  it('shows only the status to an anonymous caller', async () => {
     expect((await ask('/health')).body).toEqual({
       status: 'ok',
       version: VERSION,
@@ -30,7 +30,7 @@ describe('GET /health', () => {
     })
   })
 
-  it('GET /health: reaches an object of each class for an administrator', async () => {
+  it('reaches an object of each class for an administrator', async () => {
     const { status, headers, body } = await administered(() => ask('/health', { headers: ADMIN }))
     expect(status).toBe(200)
     expect(body).toEqual({
@@ -49,7 +49,7 @@ describe('GET /health', () => {
 })
 
 describe('GET /v1/bootstrap', () => {
-  it('GET /v1/bootstrap: has everything that a client needs before its first socket', async () => {
+  it('has everything that a client needs before its first socket', async () => {
     const { status, headers, body } = await ask('/v1/bootstrap')
     expect(status).toBe(200)
     // Features add fields of their own.
@@ -74,7 +74,7 @@ describe('GET /v1/bootstrap', () => {
     expect(headers.get('Cache-Control')).toBe('no-store')
   })
 
-  it('GET /v1/bootstrap: names the requested network, and refuses invalid names', async () => {
+  it('names the requested network, and refuses invalid names', async () => {
     expect((await ask('/v1/bootstrap?network=my-app')).body.network).toBe('my-app')
     for (const wrong of ['', 'a%2Fb', '-a', 'a'.repeat(129)]) {
       const { status, body } = await ask(`/v1/bootstrap?network=${wrong}`)
@@ -82,7 +82,7 @@ describe('GET /v1/bootstrap', () => {
     }
   })
 
-  it('GET /v1/bootstrap: lists the ICE servers of the deployment, or a public STUN server', async () => {
+  it('lists the ICE servers of the deployment, or a public STUN server', async () => {
     const servers = [{ urls: ['stun:stun.example:3478', 'stuns:stun.example'] }]
     await deployedWith({ ICE_SERVERS: JSON.stringify(servers) }, async () => {
       expect((await ask('/v1/bootstrap')).body.iceServers).toEqual(servers)
@@ -103,7 +103,7 @@ describe('GET /v1/bootstrap', () => {
     ['[{"urls":"https://stun.example"}]', 'ICE_SERVERS must be a list'],
     ['[{"urls":[]}]', 'ICE_SERVERS must be a list'],
     ['[{"urls":"stun:a","credential":5}]', 'ICE_SERVERS must be a list'],
-  ])('GET /v1/bootstrap: explains the problem of ICE_SERVERS = %s', async (ICE_SERVERS, problem) => {
+  ])('explains the problem of ICE_SERVERS = %s', async (ICE_SERVERS, problem) => {
     await deployedWith({ ICE_SERVERS }, async () => {
       const { status, body } = await ask('/v1/bootstrap')
       expect([status, body.error.code]).toEqual([500, 'misconfigured'])
@@ -117,7 +117,7 @@ describe('GET /v1/bootstrap', () => {
     ['PRESENCE_TIMEOUT_MS', 'soon'],
     ['ROOM_TOKENS_PER_SECOND', '1.5'],
     ['ROOM_BYTES_PER_SECOND', '-1'],
-  ])('GET /v1/bootstrap: refuses %s = %s as misconfigured', async (name, value) => {
+  ])('refuses %s = %s as misconfigured', async (name, value) => {
     await deployedWith({ [name]: value }, async () => {
       const { status, body } = await ask('/v1/bootstrap')
       expect([status, body.error.code]).toEqual([500, 'misconfigured'])
@@ -163,7 +163,7 @@ describe('all responses', () => {
     },
   )
 
-  it('response: has a request id, which is the client’s if it sent a valid one', async () => {
+  it('a response has a request id, which is the client’s if it sent a valid one', async () => {
     const first = (await ask('/health')).headers.get('X-Request-Id')
     const second = (await ask('/health')).headers.get('X-Request-Id')
     expect(first).toMatch(/^[\w-]{8,}$/)
@@ -174,7 +174,7 @@ describe('all responses', () => {
     expect(wrong.headers.get('X-Request-Id')).toMatch(/^[\w-]{8,}$/)
   })
 
-  it('response to a preflight: lists the headers and methods that pages can use', async () => {
+  it('a response to a preflight lists the headers and methods that pages can use', async () => {
     const asked = {
       Origin: 'https://app.example',
       'Access-Control-Request-Method': 'GET',

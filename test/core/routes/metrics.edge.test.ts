@@ -1,4 +1,4 @@
-// GET /metrics: its figures, their format, and its access control.
+// Tests the content, format and access control of GET /metrics.
 
 import { env, exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -18,7 +18,7 @@ const fetchMetrics = async (headers: Record<string, string> = {}) => {
 }
 
 describe('GET /metrics', () => {
-  it('GET /metrics: needs the ADMIN_TOKEN as a bearer token, unless NETWORK_VIEW is open', async () => {
+  it('needs the ADMIN_TOKEN as a bearer token, unless NETWORK_VIEW is open', async () => {
     expect(await fetchMetrics()).toMatchObject({ status: 501, code: 'admin-off' })
     expect(await fetchMetrics({ Authorization: `Bearer ${TOKEN}` })).toMatchObject({ code: 'admin-off' })
     await deployedWith({ ADMIN_TOKEN: TOKEN }, async () => {
@@ -36,7 +36,7 @@ describe('GET /metrics', () => {
     await deployedWith({ NETWORK_VIEW: 'open' }, async () => expect((await fetchMetrics()).status).toBe(200))
   })
 
-  it('GET /metrics: can be parsed, and has each series once, with the id of the isolate', async () => {
+  it('is valid Prometheus text, with each series listed once and labelled with the isolate', async () => {
     await ask('/health')
     const figures = await Figures.read()
     expect(figures.families.length).toBeGreaterThan(15)
@@ -50,7 +50,7 @@ describe('GET /metrics', () => {
     }
   })
 
-  it('GET /metrics: counts requests by the pattern of their route, without ids', async () => {
+  it('counts requests by the pattern of their route, without ids', async () => {
     const before = await Figures.read()
     const count = (figures: Figures, labels: Record<string, string>) =>
       figures.value('waypost_http_requests_total', labels)
@@ -82,7 +82,7 @@ describe('GET /metrics', () => {
     )
   })
 
-  it('GET /metrics: counts accepted and refused sockets, with the reasons', async () => {
+  it('counts accepted and refused sockets, with the reasons', async () => {
     const before = await Figures.read()
     await (await RoomSocket.join('counted')).welcomed()
     const join = joinOf()
@@ -98,7 +98,7 @@ describe('GET /metrics', () => {
     expect(made(figures) - made(before)).toBe(1)
   })
 
-  it('GET /metrics: shows the health of each class of objects, and only its own request in progress', async () => {
+  it('shows the health of each class of objects, and only its own request in progress', async () => {
     await (await RoomSocket.join('healthy')).welcomed()
     const figures = await Figures.read()
     const [{ labels } = {}] = figures

@@ -8,7 +8,7 @@ import * as features from '../../../workers/features.ts'
 import { expectDescribed, fetchDescribed } from '../../support/edge/openapi-response.ts'
 
 describe('GET /openapi.json', () => {
-  it('GET /openapi.json: returns the generated document', async () => {
+  it('returns the generated document', async () => {
     const answer = await fetchDescribed('https://edge.example/openapi.json')
     expect(answer.headers.get('Content-Type')).toBe('application/json')
     expect(await answer.json()).toEqual(openApiDocument(withCore(features)))
@@ -46,11 +46,11 @@ describe('response that differs from its description', () => {
     ['a status nobody described', answer(health, 202)],
     ['a type nobody described', answer(health, 200, 'text/html')],
     ['a refusal that is none of this route’s', answer(refusal('spent'), 503)],
-  ])('OpenAPI check: detects %s', (_, check) => {
+  ])('the OpenAPI check detects %s', (_, check) => {
     expect(check).toThrow('GET /health')
   })
 
-  it('response check: accepts correct responses', () => {
+  it('the response check accepts correct responses', () => {
     expect(answer(health)).not.toThrow()
     expect(answer(health, 503)).not.toThrow()
     expect(answer(refusal('overloaded'), 503)).not.toThrow()

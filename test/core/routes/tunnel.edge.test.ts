@@ -1,4 +1,4 @@
-// The routes of tunnels, with clients that misbehave.
+// Tests the tunnel routes, mostly with clients that misbehave.
 
 import { expect, it } from 'vitest'
 import {
@@ -57,14 +57,14 @@ const post = async (key: string, body: string) =>
     .status
 const isClose = (event: TunnelEvent) => 'code' in event
 
-it('tunnel: an event may continue in the next request', async () => {
+it('an event may continue in the next request', async () => {
   const { next, key } = await join('split')
   const ping = encodeEvent({ message: KEEP_ALIVE_PING })
   expect([await post(key, ping.slice(0, 5)), await post(key, ping.slice(5))]).toEqual([204, 204])
   expect(await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG)).toBeDefined()
 })
 
-it('tunnel: many pings in one request get one answer', async () => {
+it('many pings in one request get one answer', async () => {
   const { next, key } = await join('pings')
   const isPong = (event: TunnelEvent) => 'message' in event && event.message === KEEP_ALIVE_PONG
   await post(key, encodeEvent({ message: KEEP_ALIVE_PING }).repeat(1_000))
@@ -73,12 +73,12 @@ it('tunnel: many pings in one request get one answer', async () => {
   expect(await next(isPong)).toBe(undefined)
 })
 
-it('tunnel: needs a pass like a WebSocket, and a refused one gets no key', async () => {
+it('a tunnel needs a pass like a WebSocket, and gets no key if it is refused', async () => {
   const next = await open('refused', ['other'])
   expect(await next((event) => !('message' in event))).toMatchObject({ reason: 'version-mismatch' })
 })
 
-it('tunnel: counts against the limit of sockets from one address', async () => {
+it('a tunnel counts against the limit of sockets from one address', async () => {
   await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
     const headers = { 'CF-Connecting-IP': '203.0.113.77' }
     await open('crowded', undefined, headers)
@@ -92,17 +92,17 @@ it.each([
   '{"path":"v1/../compat/y-webrtc","subprotocols":[]}',
   '{"path":"v1/bootstrap","subprotocols":[]}',
   '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
-])('tunnel: %s is malformed', async (body) => {
+])('a tunnel %s is malformed', async (body) => {
   expect((await ask('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
 })
 
-it('tunnel: refuses a forged key', async () => {
+it('a tunnel refuses a forged key', async () => {
   const { key } = await join('forged')
   const forged = ['', key.slice(0, 36), `${key.slice(0, 37)}${'A'.repeat(43)}`]
   for (const each of forged) expect(await post(each, '\n')).toBe(410)
 })
 
-it('tunnel: closes after a malformed event, and after an endless one', async () => {
+it('a tunnel closes after a malformed event, and after an endless one', async () => {
   const [malformed, endless] = [await join('hostile'), await join('hostile')]
   await post(malformed.key, '{"bytes":"!"}\n')
   expect(await malformed.next(isClose)).toMatchObject({ code: 1006 })
@@ -112,7 +112,7 @@ it('tunnel: closes after a malformed event, and after an endless one', async () 
   expect(await endless.next(isClose)).toMatchObject({ code: 1006 })
 })
 
-it('tunnel: a client that does not read is closed, and a client that reads is not', async () => {
+it('a client that does not read is closed, and a client that reads is not', async () => {
   const [slow, fast] = [new WebSocketPair(), new WebSocketPair()]
   for (const pair of [slow, fast]) pair[1].accept()
   new Tunnel(slow[0])

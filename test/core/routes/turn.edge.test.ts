@@ -38,14 +38,14 @@ const bootstrap = () => plainly('/v1/bootstrap')
 const health = () => plainly('/health')
 
 describe('GET /v1/turn', () => {
-  it('GET /v1/turn: without TURN lists only the other ICE servers, and the bootstrap does not mention TURN', async () => {
+  it('lists only the other ICE servers when TURN is not configured', async () => {
     const { status, headers, body } = await ask()
     expect([status, body]).toEqual([200, { iceServers: [STUN], expiresAtMs: null, lifetimeMs: null }])
     expect(headers.get('Cache-Control')).toBe('no-store')
     expect((await bootstrap()).body).not.toHaveProperty('turn')
   })
 
-  it('TURN servers in ICE_SERVERS: are given only to a peer with a pass', async () => {
+  it('TURN servers in ICE_SERVERS are given only to a peer with a pass', async () => {
     const login = { username: 'user', credential: 'password' }
     const servers = [
       STUN,
@@ -60,7 +60,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it('GET /v1/turn: gives credentials that coturn accepts, with the lifetime that is set and without the peer id', async () => {
+  it('gives credentials that coturn accepts, with the lifetime that is set and without the peer id', async () => {
     await deployedWith({ ...COTURN, TURN_LIFETIME_MS: '60000' }, async () => {
       const subject = someone()
       const beforeMs = Date.now()
@@ -87,7 +87,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it('GET /v1/turn: needs a valid pass of this network that allows rooms', async () => {
+  it('needs a valid pass of this network that allows rooms', async () => {
     const bare = await exports.default.fetch('https://edge.example/v1/turn')
     expect([bare.status, (await bare.json<{ error: { code: string } }>()).error.code]).toEqual([
       401,
@@ -105,7 +105,7 @@ describe('GET /v1/turn', () => {
     expect((await ask(someone(), { network: 'demo' }, '/v1/turn?network=demo')).status).toBe(200)
   })
 
-  it('GET /v1/turn: limits the requests of each pass, and says when to retry', async () => {
+  it('limits the requests of each pass, and says when to retry', async () => {
     await deployedWith(COTURN, async () => {
       const subject = someone()
       for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) expect((await ask(subject)).status).toBe(200)
@@ -128,7 +128,7 @@ describe('GET /v1/turn', () => {
     [{ ...COTURN, TURN_LIFETIME_MS: '4999' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: 'long' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: '172800001' }, /TURN_LIFETIME_MS must/],
-  ])('GET /v1/turn: explains the problem of %j, without a secret', async (settings, problem) => {
+  ])('explains the problem of %j, without a secret', async (settings, problem) => {
     await deployedWith(settings, async () => {
       // The health route matters most, because operators check it first.
       for (const { status, body } of [await ask(), await bootstrap(), await health()]) {
@@ -153,7 +153,7 @@ describe('TURN secret without its other setting', () => {
 })
 
 describe('credentials from a shared secret', () => {
-  it('TURN credentials: agree with RFC 2202 and with another implementation', async () => {
+  it('TURN credentials agree with RFC 2202 and with another implementation', async () => {
     const hex = (bytes: Uint8Array) => [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
     const text = new TextEncoder().encode('what do ya want for nothing?')
     expect(hex(await hmac('SHA-1', 'Jefe', text))).toBe('effcdf6ae5eb2fa2d27416d5f184df9c259a7c79')
@@ -167,7 +167,7 @@ describe('credentials from a shared secret', () => {
 })
 
 describe('limit of TURN requests', () => {
-  it('limit of TURN requests: recovers with time, and forgets the oldest passes', () => {
+  it('refills over time, and evicts the least recently used peer', () => {
     const buckets = new BucketTable(2)
     const rate = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
     const take = (peer: string, nowMs: number) => buckets.takeOrWaitMs(peer, rate, nowMs)
@@ -193,7 +193,7 @@ describe('several TURN servers', () => {
   const hostsFor = (id: string, among = urls) =>
     rankTurnServers(among, new Map(), { id, region: undefined }).map(({ host }) => host)
 
-  it('TURN servers: a peer begins with the two nearest, and learns the scores of all', async () => {
+  it('a peer starts with the two nearest servers, and learns the scores of all of them', async () => {
     const TURN_REGIONS = 'a.example=weur, b.example=oc, C.example=apac, d.example=enam'
     await deployedWith({ ...COTURN, TURN_URLS: urls.join(), TURN_REGIONS }, async () => {
       const headers = { Authorization: `Bearer ${await passFor(someone())}` }
@@ -208,19 +208,19 @@ describe('several TURN servers', () => {
     })
   })
 
-  it('TURN servers: without regions, each is first for a similar share of the peers', () => {
+  it('without regions, each server is ranked first for a similar share of the peers', () => {
     const firsts = Array.from({ length: 2_000 }, (_, i) => hostsFor(`peer ${i}`)[0])
     const shares = [...Map.groupBy(firsts, (host) => host).values()]
     expect(shares).toHaveLength(4)
     for (const { length } of shares) expect(Math.abs(length - 500)).toBeLessThan(80)
   })
 
-  it('TURN servers: a removed server does not change the order of the others', () => {
+  it('a removed server does not change the order of the others', () => {
     for (let i = 0; i < 50; i++)
       expect(hostsFor(`${i}`, urls.slice(2))).toEqual(hostsFor(`${i}`).filter((host) => host !== 'a.example'))
   })
 
-  it('TURN servers: addresses with the same host are one server', () => {
+  it('addresses with the same host are one server', () => {
     const few = ['turn:a.example', 'turns:A.example:443', 'turn:[2001:db8::1]:3478?transport=udp']
     expect(hostsFor('peer', few).sort()).toEqual(['[2001:db8::1]', 'a.example'])
   })

@@ -1,4 +1,4 @@
-// What an edge refuses unless its settings ask for it: networks other than `default`, and optional features.
+// Tests that an edge refuses optional features, and networks other than `default`, unless its settings enable them.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { withCore } from '../../../workers/core/index.ts'
@@ -20,7 +20,7 @@ async function errorOf(settings: object, path: string, method = 'GET') {
   return body.error
 }
 
-it('NETWORKS: every route refuses a network that is not listed, and names the line to add', async () => {
+it('every route refuses a network that is not listed, and names the line to add', async () => {
   for (const { at, method, path } of routes)
     expect(await errorOf({ NETWORKS: '' }, `${path}?network=invented`, method), at).toEqual({
       code: 'network-denied',
@@ -28,7 +28,7 @@ it('NETWORKS: every route refuses a network that is not listed, and names the li
     })
 })
 
-it('NETWORKS: serves `default`, the listed names, and names with a listed prefix', async () => {
+it('NETWORKS serves `default`, the listed names, and names with a listed prefix', async () => {
   const codeOf = async (network: string) =>
     (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
   for (const network of ['default', 'staging', 'team-1']) expect(await codeOf(network)).toBeUndefined()
@@ -36,12 +36,12 @@ it('NETWORKS: serves `default`, the listed names, and names with a listed prefix
     expect(await codeOf(network)).toBe('network-denied')
 })
 
-it('NETWORKS: checks each network of a request that names several', async () => {
+it('NETWORKS checks each network of a request that names several', async () => {
   const error = await errorOf({ NETWORKS: '' }, '/metrics?network=default&network=invented')
   expect(error?.code).toBe('network-denied')
 })
 
-it('FEATURES: disables exactly the routes of the optional features that it does not list', async () => {
+it('FEATURES disables exactly the routes of the optional features that it does not list', async () => {
   for (const { feature, at, method, path } of routes) {
     // The unlisted network stops the request before its handler.
     const ask = (FEATURES: string) => errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
@@ -54,11 +54,11 @@ it('FEATURES: disables exactly the routes of the optional features that it does 
   }
 })
 
-it('FEATURES: a misspelt name is a configuration error', async () => {
+it('a misspelt name is a configuration error', async () => {
   expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
 })
 
-it('own Worker: names the configuration entries that an exported feature still needs', async () => {
+it('a custom Worker names the configuration entries that an exported feature still needs', async () => {
   exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
   onTestFinished(() => void delete exportedFeatures.extra)
   expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({
@@ -67,7 +67,7 @@ it('own Worker: names the configuration entries that an exported feature still n
   })
 })
 
-it('NETWORK_VIEW: an open local edge shows its peers to local pages, but not to pages from the internet', async () => {
+it('an open local edge shows its peers to local pages, but not to pages from the internet', async () => {
   const statusOf = async (edge: string, Origin: string) => {
     const settings = { NETWORK_VIEW: 'open', ADMIN_TOKEN: 'A'.repeat(43), EDGE_ORIGINS: 'https://edge.org' }
     return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status

@@ -1,4 +1,4 @@
-// The kinds of settings: their valid values, their defaults, and their errors.
+// Tests the valid values, defaults and error messages of each type of setting.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -13,7 +13,7 @@ import {
 import { integer, json, oneOf, secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
 
 describe('setting', () => {
-  it('integer setting: accepts whole numbers in its range, or uses the default', () => {
+  it('an integer setting accepts whole numbers in its range, or uses the default', () => {
     const setting = integer('how many', { default: 5, min: 0, max: 9 })
     expect([undefined, '', 0, '0', '9', 7].map((given) => setting.read('MANY', given))).toEqual([
       5, 5, 0, 0, 9, 7,
@@ -26,7 +26,7 @@ describe('setting', () => {
         )
   })
 
-  it('choice setting: accepts only its listed words', () => {
+  it('a choice setting accepts only its listed words', () => {
     const setting = oneOf('who', ['admin', 'open'], 'admin')
     expect([undefined, '', 'open'].map((given) => setting.read('VIEW', given))).toEqual([
       'admin',
@@ -39,7 +39,7 @@ describe('setting', () => {
       )
   })
 
-  it('text setting: is parsed, and so is its default', () => {
+  it('a text setting is parsed, and so is its default', () => {
     const setting = text('pairs', '1,2', 'must be pairs', (given) =>
       given.includes(',') ? given.split(',') : undefined,
     )
@@ -48,7 +48,7 @@ describe('setting', () => {
     expect(() => setting.read('PAIRS', '5')).toThrow('PAIRS must be pairs, not 5')
   })
 
-  it('JSON setting: also accepts a table from the configuration file', () => {
+  it('a JSON setting also accepts a table from the configuration file', () => {
     const setting = json('edges', { default: [], shown: 'none' }, 'is no list of edges', parseEdges)
     const edges = [{ url: 'https://edge.example' }]
     expect(setting.read('EDGES', '')).toEqual([])
@@ -58,7 +58,7 @@ describe('setting', () => {
     expect(() => setting.read('EDGES', '{}')).toThrow('EDGES is no list of edges')
   })
 
-  it('secret setting: has its own parser, which does not show the value', () => {
+  it('a secret setting has its own parser, which does not show the value', () => {
     const setting = secret('of passes', (name, given) => {
       if (given === '') throw new RangeError(`${name} is not set`)
       return given
@@ -70,7 +70,7 @@ describe('setting', () => {
 })
 
 describe('lists', () => {
-  it('list of names: allows or denies, but cannot mix both', () => {
+  it('list of names allows or denies, but cannot mix both', () => {
     const only = parseAllowed('DE, FR', isCountry)
     const except = parseAllowed('!DE,!FR', isCountry)
     const any = parseAllowed(' ', isCountry)
@@ -86,7 +86,7 @@ describe('lists', () => {
     for (const wrong of ['AS64496', '0', '-1', '1e3']) expect(parseAllowed(wrong, isAsn)).toBeUndefined()
   })
 
-  it('list of origins: accepts them as browsers write them', () => {
+  it('list of origins accepts them as browsers write them', () => {
     for (const good of [
       'https://app.example',
       'http://localhost:8787',
@@ -115,7 +115,7 @@ describe('lists', () => {
     expect(parseOrigins('https://a.example,*')).toBeUndefined()
   })
 
-  it('list of edges: accepts valid edges, and refuses unknown fields', () => {
+  it('list of edges accepts valid edges, and refuses unknown fields', () => {
     expect(parseEdges([{ url: 'https://a.example', region: 'weur', weight: 2 }])).toHaveLength(1)
     for (const wrong of [
       [{ url: 'https://a.example/path' }],

@@ -8,7 +8,7 @@ interface Given {
   readonly few?: string
 }
 
-it('settings cache: parses settings once, and again when one of them changes', () => {
+it('the settings cache parses settings once, and again when one of them changes', () => {
   let reads = 0
   const read = ({ many = '5', few = '1' }: Given) => [Number(many), Number(few), ++reads]
   const rules = memoized<Given, number[]>(['many', 'few'], read)
@@ -22,7 +22,7 @@ it('settings cache: parses settings once, and again when one of them changes', (
   ])
 })
 
-it('settings cache: invalid settings throw each time, and never return the old value', () => {
+it('invalid settings throw each time, and never return the old value', () => {
   const rules = memoized<Given, number>(['many'], ({ many = '5' }) => {
     if (Number.isNaN(Number(many))) throw new RangeError('many must be a number')
     return Number(many)

@@ -58,14 +58,14 @@ describe('edge with invalid settings', () => {
     })
   })
 
-  it('invalid settings: sockets are refused with the reason', async () => {
+  it('sockets are refused with the reason', async () => {
     await deployedWith({ NETWORK_VIEW: 'everybody' }, async () => {
       const { code } = await refusedFor(await RoomSocket.join('a room of a wrong edge'))
       expect(code).toBe('misconfigured')
     })
   })
 
-  it('corrected settings: the edge works again', async () => {
+  it('the edge works again', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () =>
       expect((await ask('/health')).status).toBe(500),
     )

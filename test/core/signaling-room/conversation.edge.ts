@@ -1,5 +1,4 @@
-// Conversations as lists of steps. Tests run the same steps in rooms that are treated differently,
-// and compare the results.
+// Describes a conversation as a list of steps, so that tests can replay it in rooms under different conditions and compare the results.
 
 import { encode } from '../../../protocol/core/wire/codec.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'

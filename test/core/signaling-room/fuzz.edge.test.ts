@@ -15,7 +15,7 @@ import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { Hostile } from './hostile-member.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
-// Only the room. The blacklist would ban attackers after fifty malformed frames.
+// This tests the room alone, because the blacklist would ban the attackers after fifty malformed frames.
 EdgeObject.features.length = 0
 
 const SEED = 'waypost 2026-11'
@@ -52,10 +52,7 @@ class Honest {
   }
 }
 
-/**
- * `comesBack`: in how many of a hundred rounds an attacker joins again although the room did not
- * remove it.
- */
+/** `comesBack` is the percentage of rounds in which an attacker reconnects even though the room did not remove it. */
 async function attack(
   room: string,
   messages: number,

@@ -1,5 +1,4 @@
-// Hibernation. A room that is evicted from memory between frames behaves exactly like one that
-// stays in memory. It keeps data only in the attachments of its sockets.
+// Tests that a room which is evicted from memory between frames behaves exactly like one that stays in memory.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
@@ -82,7 +81,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 )
 
 describe('hibernation', () => {
-  it('hibernation: a room that is evicted after each step behaves like one that stays in memory', async () => {
+  it('a room that is evicted after each step behaves like one that stays in memory', async () => {
     await deployedWith(UNLIMITED, async () => {
       const [awake, asleep] = [await run('awake', SCRIPT, false), await run('asleep', SCRIPT, true)]
       expect(asleep.observed()).toEqual(awake.observed())
@@ -104,7 +103,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('hibernation: makes no difference in random conversations', {
+  it('makes no difference in random conversations', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {
@@ -120,7 +119,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('hibernation: members that stopped pinging before it are removed after it', async () => {
+  it('members that stopped pinging before hibernation are removed afterwards', async () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS: 1_000 }, async () => {
       const alice = await RoomSocket.join('dozing')
       await alice.welcomed()
@@ -136,7 +135,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('hibernation: does not reset the rate limit', async () => {
+  it('does not reset the rate limit', async () => {
     // The burst is eight messages, as many as one round sends. So a refusal proves that the room
     // remembers the earlier rounds.
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {
@@ -153,7 +152,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('hibernation: the room still answers pings', async () => {
+  it('the room still answers pings', async () => {
     const alice = await RoomSocket.join('asleep and pinged')
     await alice.welcomed()
     await evictDurableObject(roomObject('asleep and pinged'))
@@ -161,7 +160,7 @@ describe('hibernation', () => {
     expect(await alice.nextText()).toBe('pong')
   })
 
-  it('hibernation: restores no former members and no replaced sockets', async () => {
+  it('restores no former members and no replaced sockets', async () => {
     const alice = await RoomSocket.join('ghosts')
     await alice.welcomed()
     for (let round = 0; round < 10; round++) {
@@ -182,7 +181,7 @@ describe('hibernation', () => {
 })
 
 describe('busy room', () => {
-  it('busy room: writes nothing to storage and sets no alarm', async () => {
+  it('writes nothing to storage and sets no alarm', async () => {
     const stored = (room: string) =>
       runInDurableObject(roomObject(room), async (_, state) => ({
         bytes: state.storage.sql.databaseSize,

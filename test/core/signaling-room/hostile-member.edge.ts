@@ -1,4 +1,4 @@
-// A hostile member. It sends random frames and damaged ones.
+// A hostile room member that sends random and corrupted frames.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { encode } from '../../../protocol/core/wire/codec.ts'
@@ -22,7 +22,7 @@ export class Hostile {
   #welcomed = false
   #echoes = 0
   #changed: () => void = () => {}
-  /** Addresses for its frames: those of honest members, and two that do not exist. */
+  /** The addresses that it sends to: those of honest members, plus two that do not exist. */
   readonly targets: number[] = [0, 0xffff_ffff]
   /** Number of its sockets that were refused or closed. */
   closed = 0
@@ -89,7 +89,7 @@ export class Hostile {
       () => ({ kind: 'signal', address, payload: small }),
       () => ({ kind: 'broadcast', address, payload: small }),
       () => ({ kind: 'metadata', address: 0, metadata: random.bytes(random.pick([0, 9, 1_024, 1_025])) }),
-      // Rare, because each one costs the room an HMAC.
+      // Pass renewals are rare here, because each one costs the room an HMAC.
       () => (random.chance(0.05) ? { kind: 'passWanted' } : { kind: 'sweep' }),
       () => ({ kind: 'pass', pass: 'A'.repeat(random.below(90)) }),
       () => ({ kind: 'drained', bytes: random.u32() }),

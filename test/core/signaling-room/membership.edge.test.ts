@@ -8,7 +8,7 @@ import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/
 import { deployedWith } from './rooms.edge.ts'
 
 describe('reconnecting peer', () => {
-  it('reconnect: with the same session keeps the address, and the others notice nothing', async () => {
+  it('keeps its address if it uses the same session, and the others notice nothing', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()
     const before = await RoomSocket.join('resume', newPeer(), { metadata: utf8('bob') })
@@ -23,7 +23,7 @@ describe('reconnecting peer', () => {
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
   })
 
-  it('reconnect: with new metadata only updates the metadata', async () => {
+  it('causes only a metadata update if its metadata has changed', async () => {
     const alice = await RoomSocket.join('resume changed')
     await alice.welcomed()
     const before = await RoomSocket.join('resume changed', newPeer(), { metadata: utf8('old') })
@@ -37,7 +37,7 @@ describe('reconnecting peer', () => {
     expect(alice.frames.slice(3)).toEqual([{ kind: 'metadata', address, metadata: utf8('new') }])
   })
 
-  it('reconnect: with another session adds a second member', async () => {
+  it('becomes a second member if it uses another session', async () => {
     const alice = await RoomSocket.join('two tabs')
     await alice.welcomed()
     const first = await RoomSocket.join('two tabs')
@@ -53,7 +53,7 @@ describe('reconnecting peer', () => {
     expect((await second.next('relay')).payload).toEqual(utf8(`${after.address}`))
   })
 
-  it('reused slot: a new member does not receive frames for the previous one', async () => {
+  it('a new member does not receive frames for the previous one', async () => {
     const alice = await RoomSocket.join('slots')
     await alice.welcomed()
     const bob = await RoomSocket.join('slots')
@@ -69,7 +69,7 @@ describe('reconnecting peer', () => {
     expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
   })
 
-  it('peer: can have 16 connections in a room', async () => {
+  it('a peer can have 16 connections in a room', async () => {
     const alice = await RoomSocket.join('crowd of one')
     await alice.welcomed()
     const peer = newPeer()
@@ -88,7 +88,7 @@ describe('reconnecting peer', () => {
     expect(alice.view.members.size).toBe(16)
   })
 
-  it('replaced socket: is closed as superseded, even while it sends', async () => {
+  it('a replaced socket is closed as superseded, even while it sends', async () => {
     const alice = await RoomSocket.join('late words')
     await alice.welcomed()
     const before = await RoomSocket.join('late words')
@@ -105,7 +105,7 @@ describe('reconnecting peer', () => {
 })
 
 describe('connection of a peer', () => {
-  it('connection: another peer cannot take it over with the same session', async () => {
+  it('another peer cannot take it over with the same session', async () => {
     const [alice, bob] = [await RoomSocket.join('taken'), await RoomSocket.join('taken')]
     await alice.welcomed()
     const { address } = await bob.welcomed()
@@ -120,7 +120,7 @@ describe('connection of a peer', () => {
     expect(bob.closed).toBeUndefined()
   })
 
-  it('connection: cannot be taken over with a stolen pass and the data that members see', async () => {
+  it('a connection cannot be taken over with a stolen pass and the data that members see', async () => {
     const [alice, bob] = [await RoomSocket.join('stolen'), await RoomSocket.join('stolen')]
     const { address } = await bob.welcomed()
     await alice.welcomed()
@@ -139,7 +139,7 @@ describe('socket that a client closes', () => {
     [3000, '', 3000, ''],
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
-  ])('room: echoes the close %s %s at once, and removes the member', async (code, reason, seen, said) => {
+  ])('echoes the close %s %s at once, and removes the member', async (code, reason, seen, said) => {
     const room = `close ${code} ${reason?.length}`
     const alice = await RoomSocket.join(room)
     await alice.welcomed()
@@ -155,12 +155,12 @@ describe('member that stops pinging', () => {
   // The shortest timeout that a deployment can set. The tests have to wait for it.
   const PRESENCE_TIMEOUT_MS = 1_000
 
-  it('silent member: is removed at the first sweep after the timeout, and members that ping stay', async () => {
+  it('a silent member is removed at the first sweep after the timeout, and members that ping stay', async () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
       expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
-      // The room last hears of Bob between these two times.
+      // Bob's last sign of life reaches the room between these two times.
       const beganAtMs = Date.now()
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()
@@ -182,7 +182,7 @@ describe('member that stops pinging', () => {
     })
   })
 
-  it('silent member: is not shown to members that join after the timeout', async () => {
+  it('a silent member is not shown to members that join after the timeout', async () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const ghost = await RoomSocket.join('ghost')
       await ghost.welcomed()

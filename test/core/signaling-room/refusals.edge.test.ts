@@ -1,5 +1,5 @@
-// All refusals of a room, as a client sees them. Each has a frame with the reason. Only fatal ones
-// close the socket.
+// Tests every way in which a room refuses something, from the client's point of view. Each refusal is a frame with the reason, and only
+// fatal ones close the socket.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -75,13 +75,13 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     expect(await refusedFor(RoomSocket.of(response))).toEqual(fatal(code))
   })
 
-  it('upgrade: is refused if the join has another version', async () => {
+  it('an upgrade is refused if the join has another version', async () => {
     expect(await refusedFor(await RoomSocket.join('v', newPeer(), { version: 2 }))).toEqual(
       fatal('version-mismatch'),
     )
   })
 
-  it('upgrade: is refused if the join is truncated', async () => {
+  it('an upgrade is refused if the join is truncated', async () => {
     const join = encode(joinOf())
     const cut = JOIN_SUBPROTOCOL_PREFIX + toBase64url(join.subarray(0, join.length - 1))
     expect(await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/r', [SUBPROTOCOL, cut])))).toEqual(
@@ -89,7 +89,7 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     )
   })
 
-  it('upgrade: is refused if the metadata is above the limit', async () => {
+  it('an upgrade is refused if the metadata is above the limit', async () => {
     const most = await RoomSocket.join('most', newPeer(), { metadata: new Uint8Array(METADATA_BYTES_MAX) })
     await most.welcomed()
     const more = await RoomSocket.join('most', newPeer(), {
@@ -98,7 +98,7 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     expect(await refusedFor(more)).toEqual(fatal('too-large'))
   })
 
-  it('upgrade: is refused if the room is full, until a member leaves', async () => {
+  it('an upgrade is refused if the room is full, until a member leaves', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 2 }, async () => {
       const [alice, bob] = await pair('full')
       expect(await refusedFor(await RoomSocket.join('full'))).toEqual(fatal('room-full'))
@@ -108,7 +108,7 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     })
   })
 
-  it('upgrade: is refused if the settings of rooms are invalid', async () => {
+  it('an upgrade is refused if the settings of rooms are invalid', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () => {
       expect(await refusedFor(await RoomSocket.join('nonsense'))).toEqual(fatal('misconfigured'))
     })
@@ -139,7 +139,7 @@ describe('frame is refused, and the socket stays open', () => {
     expect((await bob.next('relay')).payload).toEqual(utf8('still here'))
   })
 
-  it('metadata: is refused above the limit, and the others do not receive it', async () => {
+  it('metadata is refused above the limit, and the others do not receive it', async () => {
     const [alice, bob] = await pair('metadata')
     alice.send({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
     expect(await alice.next('refusal')).toMatchObject({ code: 'too-large', refusedType: FRAME.metadata })
@@ -147,13 +147,13 @@ describe('frame is refused, and the socket stays open', () => {
     expect(bob.frames.some(({ kind }) => kind === 'metadata')).toBe(false)
   })
 
-  it('frame: is accepted at the size limit', async () => {
+  it('a frame is accepted at the size limit', async () => {
     const [alice, bob] = await pair('exactly')
     alice.send({ kind: 'relay', address: bob.view.address!, payload: new Uint8Array(MESSAGE_BYTES_MAX - 5) })
     expect((await bob.next('relay')).payload.length).toBe(MESSAGE_BYTES_MAX - 5)
   })
 
-  it('frame: over the rate limit is refused, with the time to wait', async () => {
+  it('a frame over the rate limit is refused with a retry delay', async () => {
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('rate')
       const relay = { kind: 'relay', address: bob.view.address!, payload: utf8('much') } as const
@@ -168,7 +168,7 @@ describe('frame is refused, and the socket stays open', () => {
 })
 
 describe('member that ignores refusals', () => {
-  it('flooding member: is removed with a reason, and the others see it leave', async () => {
+  it('a flooding member is removed with a reason, and the others see it leave', async () => {
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('flood')
       const { address } = bob.view

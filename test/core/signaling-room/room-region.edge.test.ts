@@ -9,7 +9,7 @@ import { askWith, roomObject } from './rooms.edge.ts'
 it.each([
   ['apac', { locationHint: 'apac' }],
   ['', undefined],
-])('ROOM_REGION = "%s": a room is asked for with %j', async (ROOM_REGION, expected) => {
+])('ROOM_REGION = "%s": the room is requested with %j', async (ROOM_REGION, expected) => {
   const asked: unknown[] = []
   const getByName = (_: string, options: unknown) => asked.push(options) && roomObject('region')
   const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(joinOf())).join(', ') }

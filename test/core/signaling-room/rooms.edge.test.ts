@@ -24,12 +24,12 @@ async function together(room: string, count: number): Promise<RoomSocket[]> {
 }
 
 describe('room', () => {
-  it('room: with one member has no others', async () => {
+  it('gives its first member an empty roster', async () => {
     const alice = await RoomSocket.join('one')
     expect(await alice.welcomed()).toMatchObject({ resumed: false, roster: [] })
   })
 
-  it('room: a new member and the others see each other', async () => {
+  it('introduces a new member and the existing members to each other', async () => {
     const alice = await RoomSocket.join('meet', undefined, { metadata: utf8('alice') })
     await alice.welcomed()
     const bob = await RoomSocket.join('meet')
@@ -40,7 +40,7 @@ describe('room', () => {
     expect((await alice.next('joined')).member.peer).toEqual(bob.peer)
   })
 
-  it('room: answers with the subprotocol, without the data of the join', async () => {
+  it('selects the Waypost subprotocol without echoing the join data', async () => {
     const join = joinOf(newPeer(), { metadata: utf8('x') })
     const response = await upgrade('/v1/rooms/protocol', await offerOf(join))
     expect(response.status).toBe(101)
@@ -48,7 +48,7 @@ describe('room', () => {
     await RoomSocket.of(response, join).welcomed()
   })
 
-  it('room: relays a frame to one member, and names the sender', async () => {
+  it('relays a frame to one member, and names the sender', async () => {
     const [alice, bob, carol] = (await together('relay', 3)) as [RoomSocket, RoomSocket, RoomSocket]
     for (const kind of ['relay', 'signal'] as const) {
       alice.send({ kind, address: bob.view.address!, payload: utf8('hello') })
@@ -58,7 +58,7 @@ describe('room', () => {
     expect(carol.frames.some(({ kind }) => kind === 'relay' || kind === 'signal')).toBe(false)
   })
 
-  it('room: sends changed metadata to all members, and to later ones', async () => {
+  it('sends changed metadata to all members, and to later ones', async () => {
     const [alice, bob] = (await together('metadata', 2)) as [RoomSocket, RoomSocket]
     alice.send({ kind: 'metadata', address: 0, metadata: utf8('away') })
     const { address } = alice.view
@@ -68,7 +68,7 @@ describe('room', () => {
     expect(roster.find((member) => member.address === address)?.metadata).toEqual(utf8('away'))
   })
 
-  it('room: delivers the frames of a member in order, batched or not', async () => {
+  it('delivers the frames of a member in order, batched or not', async () => {
     const [alice, bob] = (await together('order', 2)) as [RoomSocket, RoomSocket]
     const address = bob.view.address!
     const relay = (n: number) => ({ kind: 'relay', address, payload: utf8(`${n}`) }) as const
@@ -79,20 +79,20 @@ describe('room', () => {
     for (let n = 0; n < 90; n++) expect((await bob.next('relay')).payload).toEqual(utf8(`${n}`))
   })
 
-  it('room: is separate in each network', async () => {
+  it('is separate from a room of the same name in another network', async () => {
     const alice = await RoomSocket.join('lobby', undefined, { network: 'red' })
     await alice.welcomed()
     const bob = await RoomSocket.join('lobby', undefined, { network: 'blue' })
     expect((await bob.welcomed()).roster).toEqual([])
   })
 
-  it('room: answers pings', async () => {
+  it('answers pings', async () => {
     const alice = await RoomSocket.join('ping')
     alice.sendBytes('ping')
     expect(await alice.nextText()).toBe('pong')
   })
 
-  it('room: can have any name on one line', async () => {
+  it('accepts any single line of text as its name', async () => {
     for (const name of ['a', 'Küche & Bad / 2. Stock', '部屋?#%', '☂'.repeat(128)]) {
       const alice = await RoomSocket.join(name)
       await alice.welcomed()
@@ -103,7 +103,7 @@ describe('room', () => {
 })
 
 describe('room with fifty members', () => {
-  it('room with fifty members: shows each join, broadcast and leave to all of them', async () => {
+  it('shows each join, broadcast and leave to all of them', async () => {
     const members = await together('fifty', 50)
     await allSettled(members)
     for (const member of members) expect(member.view.members.size).toBe(49)
@@ -125,7 +125,7 @@ describe('room with fifty members', () => {
 })
 
 describe('room with hundreds of members', () => {
-  it('room with hundreds of members: sends its roster in parts, and broadcasts and leaves to all', {
+  it('sends its roster in parts, and broadcasts and leaves to all', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {

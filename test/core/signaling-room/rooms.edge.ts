@@ -1,4 +1,4 @@
-// Access to the Durable Objects of rooms, and to edges with other settings than in wrangler.toml.
+// Helpers for reaching a room's Durable Object, and for running the edge with settings that differ from wrangler.toml.
 
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -45,5 +45,5 @@ export function askWith(others: object, url: string, init: object = {}): Promise
   return edge.fetch(request, { ...bindings, ...others } as never, createExecutionContext())
 }
 
-/** Limits that no conversation of a test reaches. */
+/** Limits so high that no test conversation reaches them. */
 export const UNLIMITED = { ROOM_TOKENS_PER_SECOND: 1_000_000, ROOM_BYTES_PER_SECOND: 2 ** 30 }

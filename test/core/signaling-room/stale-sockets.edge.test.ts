@@ -1,4 +1,5 @@
-// What makes a room close sockets that an earlier deployment admitted. test/project/stale-sockets.client.test.ts covers all objects.
+// Tests which changes make a room close the sockets that an earlier deployment admitted. test/project/stale-sockets.client.test.ts covers
+// the other classes.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'

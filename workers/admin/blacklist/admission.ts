@@ -1,4 +1,4 @@
-// Refuses banned peers at the Worker, by the isolate's copy of the list. docs/decisions/0017-blacklist.md explains the design.
+// Refuses banned peers in the Worker, using the isolate's copy of the list. docs/decisions/0017-blacklist.md explains the design.
 
 import { routePath } from 'hono/route'
 import {

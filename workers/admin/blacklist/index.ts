@@ -1,4 +1,4 @@
-// The blacklist: peers that may not use the edge, listed automatically or by an administrator.
+// The blacklist feature and its admin routes. Peers are banned either automatically or by an administrator.
 
 import { LISTING_UNTIL_MS_MAX } from '../../../protocol/admin/blacklist/limits.ts'
 import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
@@ -27,9 +27,9 @@ import {
 } from '../../core/schema.ts'
 import { admit, blacklistOf, notifyRooms, offended, refreshList } from './admission.ts'
 
-/** The length of an administrator's note on a listing. */
+/** The maximum length of an administrator's note on a ban. */
 const LISTING_NOTE_LENGTH_MAX = 500
-/** The size of a request that lists a peer. A larger one is refused as `too-large`. */
+/** The maximum size of a request to ban a peer. */
 const LISTING_BODY_BYTES_MAX = 4 * KIB
 
 const REASONS = ['admin', ...OFFENCES] as const
@@ -37,7 +37,7 @@ const reason = oneOf(REASONS)
 const note = text({ maxLength: LISTING_NOTE_LENGTH_MAX })
 const untilMs = nullable(
   described(
-    'Null: until an administrator removes it',
+    'When the ban ends, or null if it lasts until an administrator removes it',
     integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
   ),
 )
@@ -58,7 +58,7 @@ export const Listing = object(
 const NewListing = object({
   network: optional(networkName),
   id: optional(peerId),
-  compatUser: optional(described('Instead of `id`: the `userId` of a client of another library', text())),
+  compatUser: optional(described('The `userId` of a third-party client, as an alternative to `id`', text())),
   reason,
   untilMs: optional(untilMs),
   note: optional(note),
@@ -77,16 +77,19 @@ export const blacklist: EdgeFeature = {
       summary: 'Show the blacklist of a network',
       query,
       answers: {
-        200: json('The newest first', object({ network: networkName, entries: list(Listing) }, 'Blacklist')),
+        200: json(
+          'The current bans, newest first',
+          object({ network: networkName, entries: list(Listing) }, 'Blacklist'),
+        ),
       },
       handler: showBlacklist,
     },
     'POST /network/blacklist': {
       ...admin,
       summary: 'Blacklist a peer',
-      body: json('The peer, the reason, and the end', NewListing),
+      body: json('The peer to ban, the reason, and when the ban ends', NewListing),
       bytesMax: LISTING_BODY_BYTES_MAX,
-      answers: { 201: json('It is listed', Listing) },
+      answers: { 201: json('The peer is banned', Listing) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
       handler: listPeer,
     },
@@ -95,7 +98,7 @@ export const blacklist: EdgeFeature = {
       summary: 'Remove a peer from the blacklist',
       path: { id: peerId },
       query,
-      answers: { 204: { description: 'It is no longer listed' } },
+      answers: { 204: { description: 'The ban was lifted' } },
       errors: { 404: ['no-such-listing'] },
       handler: unlistPeer,
     },
@@ -122,7 +125,7 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
   const listing = await blacklistOf(c, network).list(peer, terms)
   if (listing === undefined)
-    return refuse(c, 507, 'over-quota', 'the blacklist is full; remove a peer that was listed by hand')
+    return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
   return c.json(listing, 201, NO_STORE)
 }

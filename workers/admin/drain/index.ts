@@ -1,5 +1,5 @@
-// Drain: an administrator asks all clients to use the next edge of their list. The edge refuses no
-// client, because some know no other edge, and mailboxes stay open at all edges.
+// Draining lets an administrator ask all clients to move to the next edge on their list. A drained edge still refuses nobody, because some
+// clients know no other edge, and mailboxes stay open on every edge.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
@@ -13,7 +13,13 @@ type DrainSwitch = Record<Call, () => number | undefined>
 const answers = {
   200: json(
     'Whether the edge is drained',
-    object({ drained: flag, leaveInMs: optional(described('Until clients leave. 0: now', ms)) }, 'Drain'),
+    object(
+      {
+        drained: flag,
+        leaveInMs: optional(described('Time until clients leave, or 0 if they should leave now', ms)),
+      },
+      'Drain',
+    ),
   ),
 }
 
@@ -21,7 +27,7 @@ export const drain: EdgeFeature = {
   name: 'drain',
   routes: {
     'GET /v1/drain': {
-      summary: 'Should clients use another edge?',
+      summary: 'Check whether clients should move to another edge',
       access: 'public',
       priority: 'high',
       answers,
@@ -35,7 +41,7 @@ export const drain: EdgeFeature = {
       handler: (c) => callSwitch(c, 'drain'),
     },
     'DELETE /v1/drain': {
-      summary: 'Let the clients return',
+      summary: 'Stop draining, and let clients return',
       access: 'admin',
       priority: 'critical',
       answers,
@@ -44,7 +50,7 @@ export const drain: EdgeFeature = {
   },
 }
 
-/** The object's last answer to this isolate. */
+/** The drain state that this isolate last fetched. */
 let known: { readonly atMs: number; readonly leaveInMs: number | undefined } | undefined
 
 const isCached = () => known !== undefined && Date.now() - known.atMs < DRAIN_CACHE_MS

@@ -1,4 +1,5 @@
-// Counts the requests of this isolate by pattern, makes attackers work, blocks them, and raises the alert.
+// Feeds this isolate's requests to the attack detector and acts on its findings, by raising the proof of work, blocking patterns and
+// sending alerts.
 
 import {
   type Attack,
@@ -18,20 +19,20 @@ import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
-/** Requests of one pattern in a window that can be an attack. */
+/** How many requests a pattern needs within one window to count as an attack, for each sensitivity. */
 const ATTACK_REQUESTS = { high: 100, medium: 500, low: 2_000, off: Number.POSITIVE_INFINITY } as const
-/** This many times as many requests raise the alert also if they have no common pattern. */
+/** At this multiple of the threshold, refused requests raise an alert even if they have no common pattern. */
 const FLOOD_FACTOR = 4
-/** An isolate raises the alert about an attack this often, and each time for this long. */
+/** How often an isolate repeats the alert for an ongoing attack. */
 const ATTACK_ALERT_EVERY_MS = 30_000
 const ATTACK_ALERT_MS = 120_000
-/** Honest users may share the pattern of an attack. So each address can still make the requests of two page loads in a block. */
+/** Honest users may share an attack's pattern, so during a block each address can still make enough requests for two page loads. */
 const BLOCKED_ADDRESS_RATE = { perSecond: 8_000 / ATTACK_BLOCK_MS, burst: 8 }
-/** A blocked caller is asked to wait this long at most. */
+/** The longest retry delay that a blocked caller is given. */
 const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
-/** The fixed beginning of a path, without names and ids. */
+/** Matches the fixed prefix of a path, without any names or ids. */
 const ROUTE = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
 /** Refusals of sockets that are the edge's own fault. */
 const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
@@ -39,7 +40,7 @@ const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
 const ALL = { client: '', route: '' }
 const FLOOD_TEXT =
-  'A flood comes with many patterns, so only the rate limits stop it. The page Operations shows its refusals and regions.'
+  'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
 
 /** Shared by all requests of this isolate. */
 const detector = new AttackDetector()
@@ -52,7 +53,7 @@ let attackSeenAtMs = Number.NEGATIVE_INFINITY
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
   const requestsMin = attackRequests(request, env)
-  // Status 404 is the usual answer for a record that does not exist. It must neither make nor hide an attack.
+  // A 404 is the normal response for a missing record, so it counts neither for nor against an attack.
   if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) return
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
@@ -80,17 +81,17 @@ export function refuseAttack(c: EdgeContext): undefined | Promise<Response | und
 
 async function refuseUnlessExempt(c: EdgeContext, retryAfterMs: number): Promise<Response | undefined> {
   const { raw, method, path } = c.req
-  // Neither shows a pass. The socket inside a tunnel comes here as a request of its own.
+  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked separately, as its own request.
   if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
   if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
   const [, token] = c.req.header('Authorization')?.split(' ') ?? []
   if (token !== undefined && (await isAdminToken(c, token))) return undefined
   if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) return undefined
-  const message = 'requests like this one are part of an attack; show a pass, or try again later'
+  const message = 'requests like this one are part of an attack; send a pass, or try again later'
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
 }
 
-/** Requests that have no limits, as in development, are no attack. */
+/** Returns the attack threshold for a request. Local requests, which are not rate limited, never count as an attack. */
 function attackRequests(request: Request, env: Env): number {
   try {
     const isLimited = limitedAddress(request, env) !== undefined
@@ -121,11 +122,11 @@ function clientOf({ cf, headers }: Request): string {
   return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
 }
 
-/** The attacker chooses the agent. Chat programs show it as code, and it can contain no mention or markup. */
+/** The attacker controls the user agent, so we strip markup and mentions from it and format it as code for chat webhooks. */
 function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
   const price = isBlocked ? 'It is blocked for 10 minutes' : 'It must solve the hardest proofs of work'
   const state = isNarrow
-    ? 'It has few addresses so far, and their limits stop it'
+    ? 'So far it comes from few addresses, and their rate limits stop it'
     : `${price}. Peers with a pass are exempt`
   const shown = client.replace(/[^\w .,;()/?-]/g, '?')
   return `An attack on ${route} comes from \`${shown}\`. ${state}.`

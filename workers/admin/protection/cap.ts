@@ -1,4 +1,4 @@
-// The cap on a network's connections. A full network gives no new passes, and peers that have one still get in.
+// Caps the number of connections in a network. A full network issues no new passes, but peers that already have one can still connect.
 
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
@@ -9,14 +9,14 @@ import { within } from '../../core/time-limit.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
 import { protectionSettings } from './settings.ts'
 
-/** The share of the cap that raises an alert. */
+/** An alert is raised when connections reach this share of the cap. */
 const CAP_ALERT_SHARE = 0.8
-/** The alert ends this long after the connections were last above that share. */
+/** The alert ends this long after the connection count was last above the alert threshold. */
 const CAP_ALERT_MS = 900_000
-/** While the metrics service does not answer, an isolate uses a sum of up to this age. Then it gives no new passes. */
+/** While the metrics service is unreachable, an isolate relies on a cached count up to this age. After that it stops issuing new passes. */
 const SUM_MAX_AGE_MS = 60_000
 const SUM_TIMEOUT_MS = 2_000
-/** Networks whose sums an isolate keeps. Above: the oldest sum is deleted. */
+/** How many networks' connection counts an isolate caches. The oldest is evicted first. */
 const SUMS_MAX = 1_024
 
 interface Sum {
@@ -25,7 +25,7 @@ interface Sum {
   askedAtMs: number
 }
 
-/** By network, the oldest first. Shared by all requests of this isolate. */
+/** Cached connection counts by network, oldest first. Shared by all requests of this isolate. */
 const sums = new Map<string, Sum>()
 const overCap = new WeakSet<Request>()
 

@@ -1,4 +1,4 @@
-// Protection of the whole edge: lists of addresses, attack patterns, and a cap on connections. Its alerts go through the feature `network`.
+// Protects the whole edge with address lists, attack detection and a cap on connections. Alerts are sent through the monitoring feature.
 
 import { isAddressAllowed } from '../../../protocol/admin/protection/address-list.ts'
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
@@ -11,7 +11,7 @@ import { protectionSettings } from './settings.ts'
 export const protection: EdgeFeature = {
   name: 'protection',
   settings: PROTECTION_SETTINGS,
-  // Monitoring may come from anywhere.
+  // The health route is exempt, because uptime monitors can be anywhere.
   filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),
   answered: countRequest,
   proofOfWorkBits,

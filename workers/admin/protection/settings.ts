@@ -1,4 +1,4 @@
-// Reads the settings of the protection, and keeps them while they stay the same.
+// Parses this feature's settings, and caches them until they change.
 
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
 import { type Given, memoized, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'

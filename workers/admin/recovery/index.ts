@@ -1,4 +1,4 @@
-// Routes for backups: the list of objects that store something, and the pages of each. All need the admin token.
+// The backup routes, which list the objects that store data and read or write their pages. All of them need the admin token.
 
 import {
   BACKED_UP,
@@ -34,7 +34,7 @@ type Send = (query: RecoveryRequest) => Promise<string | undefined>
 type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
-const ofObject = { binding: described('Of its class, in wrangler.toml', text()), name: text() }
+const ofObject = { binding: described('The binding of the class in wrangler.toml', text()), name: text() }
 const admin = { access: 'admin', priority: 'critical' } as const
 const done = { 200: json('What happened to the object', object({ outcome: oneOf(OUTCOMES) })) }
 
@@ -43,9 +43,9 @@ export const recovery: EdgeFeature = {
   routes: {
     'GET /v1/backup/objects': {
       ...admin,
-      summary: 'List objects that store something, or did in the last 30 days',
+      summary: 'List the objects that store data, including those deleted in the last 30 days',
       description:
-        'Ask again with the last object of the answer, until an answer is empty. Without `network`, the list has all networks.',
+        'To get the next page, pass the binding and name of the last object. An empty page marks the end. Without `network`, all networks are listed.',
       query: {
         network: networkName,
         ...ofObject,
@@ -60,31 +60,34 @@ export const recovery: EdgeFeature = {
     }),
     'PUT /v1/backup/storage': objectRoute(writePage, {
       summary:
-        'Write a page into an object. The last page takes effect with all others, and restarts the object',
+        'Upload a page to an object. The last page applies all of them at once and restarts the object',
       query: {
         restore: described('A new id for each restore', text()),
         page: count,
         last: only('true'),
-        replace: described('Without it, an object that has data keeps it', only('true')),
+        replace: described('Overwrite an object that already has data', only('true')),
       },
       body: bytes('The `content` of a page. The object checks it', JSON_TYPE),
       bytesMax: PAGE_BYTES_MAX,
       answers: done,
     }),
     'POST /v1/backup/storage': objectRoute(rewind, {
-      summary: "Set an object back to a time, with Cloudflare's point-in-time recovery",
-      query: { at: described('In ms since 1970', count) },
+      summary: "Roll an object back with Cloudflare's point-in-time recovery",
+      query: { at: described('The point in time, as a Unix timestamp in milliseconds', count) },
       answers: done,
       errors: { 501: ['unsupported'] },
     }),
     'DELETE /v1/backup/storage': objectRoute(erase, {
-      summary: 'Erase an object of a drill',
+      summary: 'Erase an object that a drill created',
       answers: done,
     }),
   },
 }
 
-/** The calls pass no circuit breaker, because a restart fails them on purpose. Each takes a new stub, because a restart breaks the old one. */
+/**
+ * Declares a route that acts on one object. Its calls bypass the circuit breakers, because a restore fails them on purpose by restarting
+ * the object. Each call uses a new stub, because the restart breaks the old one.
+ */
 function objectRoute(
   handle: (c: EdgeContext, send: Send) => Promise<Response>,
   route: Omit<Route, 'handler' | 'access'>,
@@ -154,18 +157,18 @@ async function rewind(c: EdgeContext, send: Send): Promise<Response> {
       c,
       501,
       'unsupported',
-      'only an edge at Cloudflare can go back in time; restore a backup instead',
+      'point-in-time recovery works only on Cloudflare; restore a backup instead',
     )
   })
 }
 
 async function erase(c: EdgeContext, send: Send): Promise<Response> {
   if (!DRILL_NETWORK.test(c.req.query('name') ?? ''))
-    return refuse(c, 400, 'malformed', 'only objects of a drill can be erased')
+    return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
   return change(c, send, { kind: 'erase' }, (state) => state === 'empty')
 }
 
-/** An object that restarts cannot answer. So the next instance is asked whether the change was made. */
+/** Applies a change that restarts the object. The restart fails the call, so we ask the new instance whether the change was made. */
 async function change(
   c: EdgeContext,
   send: Send,

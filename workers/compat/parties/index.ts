@@ -27,7 +27,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
     path: { server: described('The binding of the class, in kebab case', text()), room: roomName },
-    query: { token: described('On a closed edge: an access token', text()) },
+    query: { token: described('The access token, which a closed edge requires', text()) },
     answers: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     socketRefusal: 'close',
@@ -38,13 +38,13 @@ function partyRoutes(bindings: readonly string[]): Routes {
   return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
 }
 
-/** As in partyserver: `GameRoom` and `GAME_ROOM` are `game-room`. */
+/** Converts a binding to its name in URLs as partyserver does, so both `GameRoom` and `GAME_ROOM` become `game-room`. */
 function serverNameOf(binding: string): string {
   const words = binding === binding.toUpperCase() ? binding : binding.replace(/(?!^)[A-Z]/g, '-$&')
   return words.toLowerCase().replaceAll('_', '-')
 }
 
-/** partyserver names an object by the undecoded segment. The same name finds the data that it has stored. */
+/** partyserver names an object after the undecoded path segment. We do the same, so that objects find the data that they already stored. */
 const objectNameOf = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
 
 async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string>): Promise<Response> {

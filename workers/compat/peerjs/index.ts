@@ -28,7 +28,7 @@ export const peerjs: EdgeFeature = {
     'GET /compat/peerjs': {
       summary: 'Check that this edge is a PeerServer',
       access: 'public',
-      answers: { 200: json('Its name', object({ name: text() })) },
+      answers: { 200: json('The name of the server', object({ name: text() })) },
       handler: (c) => c.json({ name: 'PeerJS server of Waypost' }),
     },
     'GET /compat/peerjs/:key/id': {
@@ -47,7 +47,10 @@ export const peerjs: EdgeFeature = {
       query: {
         key: described('The network. `peerjs` means `default`', networkName),
         id: text(),
-        token: described('Owns the id. On a closed edge: an access token', text()),
+        token: described(
+          'Proves ownership of the id. The access token, which a closed edge requires',
+          text(),
+        ),
       },
       answers: { 101: SOCKET },
       errors: { 426: ['upgrade-required'] },

@@ -22,7 +22,10 @@ export const tracker: EdgeFeature = {
       summary: 'Open the WebSocket of a WebTorrent tracker',
       access: { compatRoom: () => 'compat/tracker' },
       priority: 'high',
-      query: { network: networkName, token: described('On a closed edge: an access token', text()) },
+      query: {
+        network: networkName,
+        token: described('The access token, which a closed edge requires', text()),
+      },
       answers: { 101: SOCKET },
       errors: { 426: ['upgrade-required'] },
       socketRefusal: 'close',

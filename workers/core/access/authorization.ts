@@ -1,4 +1,4 @@
-// Asks the application whether a peer may do something: by its token, by the `authorize` hook, or by both.
+// Authorization on a closed edge. The application decides what a peer may do through a signed token, the `authorize` hook, or both.
 
 import {
   type Access,
@@ -29,7 +29,7 @@ function needsToken(c: EdgeContext): boolean {
   return TOKEN_SECRET !== '' || TOKEN_JWKS_URL !== ''
 }
 
-/** A client shows its pass, then a dot and its token in base64url. An invalid token counts as missing. */
+/** Splits credentials of the form `pass.token`, where the token is in base64url. A token that cannot be decoded counts as missing. */
 export function splitCredentials(shown: string): { readonly pass: string; readonly token?: string } {
   const [pass = '', encoded = ''] = shown.split('.', 2)
   const bytes = fromBase64url(encoded)
@@ -79,7 +79,10 @@ export async function allowedAccess(
   return denialOf(access, need, Date.now()) ?? access
 }
 
-/** Applications need not list rooms with reserved names. Groups and the rooms of members need `join`, and the others `dht`. */
+/**
+ * Rooms with reserved names are internal, so tokens need not list them. Group and member rooms need the right `join`, and the others need
+ * `dht`.
+ */
 function needOf(network: string, right: Right, room?: string): AccessNeed {
   if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(MEMBERS_PREFIX)) return { network, right: 'join' }
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
@@ -94,8 +97,12 @@ export function leaseRoute(
     ...socket,
     summary: 'Renew the lease of a socket on a closed edge',
     priority: 'high',
-    query: { ...socket.query, lease: described("The id in the socket's message `renew`", text()) },
-    answers: { 204: { description: 'The access is valid. If the caller has this lease, it is renewed' } },
+    query: { ...socket.query, lease: described("The lease id from the socket's `renew` message", text()) },
+    answers: {
+      204: {
+        description: 'The caller still has access, and the lease was renewed if it belongs to the caller',
+      },
+    },
     async handler(c) {
       const lease = c.get('lease')
       if (lease !== undefined) await (await objectOf(c))?.renewLease(c.req.query('lease') ?? '', lease)

@@ -1,5 +1,5 @@
-// Admits the clients of other libraries. They have no pass and cannot renew a lease, so a closed edge gives their sockets a fixed end.
-// The blacklist knows them by their user, or else by their address (decision 24).
+// Admits third-party clients such as PeerJS and y-websocket. They have no pass and cannot renew a lease, so on a closed edge their sockets
+// get a fixed expiry time. The blacklist identifies them by user id if there is one, and otherwise by address (decision 24).
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
@@ -39,13 +39,13 @@ export async function admitCompatClient(c: EdgeContext, room: string): Promise<H
   return undefined
 }
 
-/** Returns the id that a user of another library's client has on the blacklist. */
+/** Returns the id under which the blacklist knows the user of a third-party client. */
 export async function compatUserPeer(userId: string): Promise<Uint8Array> {
   const text = new Uint8Array(utf8(`waypost/1 compat user ${userId}`))
   return new Uint8Array(await crypto.subtle.digest('SHA-256', text))
 }
 
-/** The token is in the query, because these clients set no headers. */
+/** The token is in the query, because these clients cannot set headers. */
 async function accessOf(c: EdgeContext, room: string): Promise<Access | string> {
   const token = c.req.query('token')
   if (token === undefined && accessMode(c) === 'token')

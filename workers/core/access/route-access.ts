@@ -1,9 +1,9 @@
-// The one access check. Every route declares who may call it (`Route.access`), and `checkAccess` enforces that before the
-// handler runs, for HTTP requests and sockets alike.
+// Access control for all routes. Every route declares who may call it (`Route.access`), and `checkAccess` enforces that before the handler
+// runs, for HTTP requests and sockets alike.
 //
-// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then says what
-// it may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application
-// refused cannot cause any write. What an open socket may do travels to its object in the lease.
+// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then says what it may do
+// (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application refused cannot cause
+// any write. What an open socket may do travels to its object in the lease.
 
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'

@@ -1,4 +1,4 @@
-// The settings that close an edge to users without a token.
+// The settings that restrict an edge to users who have a token.
 
 import { TOKEN_AUDIENCE, TOKEN_SECRET_LENGTH_MIN } from '../../../protocol/core/access/access.ts'
 import { ACCESS_LEASE_MS } from '../../../protocol/core/access/lease.ts'
@@ -6,27 +6,27 @@ import { secret, text } from '../../../protocol/core/edge/settings/setting-types
 
 export const ACCESS_SETTINGS = {
   TOKEN_JWKS_URL: text<string>(
-    'address of the public keys for ES256 and EdDSA tokens. Closes the edge, as `TOKEN_SECRET` does',
+    'URL of the public keys for ES256 and EdDSA tokens. Like `TOKEN_SECRET`, setting it makes the edge require tokens',
     '',
     'must be an https: address',
     (given) => (given === '' || isTrustworthy(given) ? given : undefined),
   ),
   TOKEN_AUDIENCE: text<string>(
-    'the `aud` that those tokens must have',
+    'The `aud` claim that tokens verified with `TOKEN_JWKS_URL` must have',
     TOKEN_AUDIENCE,
     'must be a name or an address, without spaces',
     (given) => (/^\S+$/.test(given) ? given : undefined),
   ),
   ACCESS_LEASE_MS,
   TOKEN_SECRET: secret(
-    'closes the edge: only users with a token that your server signed with it can enter. Without it, the edge is open to everyone',
+    'Key with which your server signs access tokens. Setting it closes the edge to users without a token',
     (name, given) => {
       if (given === '' || given.length >= TOKEN_SECRET_LENGTH_MIN) return given
       throw new RangeError(`${name} must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`)
     },
   ),
   TOKENS_REVOKED: secret(
-    'user ids and token ids (`jti`) whose tokens are refused, with commas between',
+    'Revoked user ids and token ids (`jti`), separated by commas',
     (_, given): ReadonlySet<unknown> =>
       new Set(
         given
@@ -37,7 +37,7 @@ export const ACCESS_SETTINGS = {
   ),
 }
 
-/** Keys that travel over plain http could be replaced, except on this machine. */
+/** Keys fetched over plain HTTP could be replaced in transit, so that is allowed only for localhost. */
 function isTrustworthy(address: string): boolean {
   const { protocol, hostname } = URL.parse(address) ?? {}
   return (

@@ -1,4 +1,5 @@
-// Verifies the JWTs of an application's server: HS256 with TOKEN_SECRET, ES256 and EdDSA with the keys at TOKEN_JWKS_URL.
+// Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or EdDSA with the keys at TOKEN_JWKS_URL. We
+// cache those keys ourselves because jose's remote key set neither limits failed downloads nor survives an outage.
 
 import { createLocalJWKSet, errors, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import {
@@ -10,13 +11,11 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 
-// Downloads and caches the keys at TOKEN_JWKS_URL. Unlike jose's remote key set, it limits failed downloads and outlasts an outage.
-
-/** A removed key is accepted this much longer. */
+/** How often the key set is refreshed, and therefore how long a removed key stays valid. */
 const REFRESH_MS = 60_000
 /** While downloads fail, the last keys are used up to this age. */
 const AGE_MAX_MS = 3_600_000
-/** An isolate starts at most one download in this time, and gives it up after this time. */
+/** Both the timeout of a download and the minimum interval between two downloads. */
 const DOWNLOAD_MS = 5_000
 
 class PublicKeys {
@@ -30,7 +29,7 @@ class PublicKeys {
     this.url = url
   }
 
-  /** Rejects with `Unavailable` if a later download may have the key. */
+  /** Finds the key for a token. Rejects with `Unavailable` if the key is unknown but a later download might contain it. */
   async find(...token: Parameters<JWTVerifyGetKey>) {
     const isFresh = Date.now() - this.#loadedAtMs > REFRESH_MS && (await this.#download())
     try {
@@ -51,7 +50,7 @@ class PublicKeys {
   async #download(): Promise<boolean> {
     const before = this.#keys
     if (Date.now() - this.#triedAtMs < DOWNLOAD_MS) {
-      // Polls, because a promise of one request may never resolve for another.
+      // We poll instead of sharing a promise, because in workerd a promise created by one request may never resolve for another.
       while (Date.now() < this.#busyUntilMs) await new Promise((resolve) => setTimeout(resolve, 50))
       return this.#keys !== before
     }
@@ -71,7 +70,10 @@ class PublicKeys {
 }
 
 function unavailable(): Unavailable {
-  return new Unavailable('TOKEN_JWKS_URL has not given the key of this token; try again later', DOWNLOAD_MS)
+  return new Unavailable(
+    'the key for this token could not be loaded from TOKEN_JWKS_URL; try again later',
+    DOWNLOAD_MS,
+  )
 }
 
 /** Shared by all requests of this isolate. */

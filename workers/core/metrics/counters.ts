@@ -1,4 +1,4 @@
-// The counters of this isolate since it started. An edge has many isolates, and each counts only its own requests.
+// This isolate's counters and circuit breakers. An edge runs in many isolates, and each counts only the requests that it handles.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -7,7 +7,7 @@ import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
 const CALL_ENDS = ['succeeded', 'refused', 'failed', 'timeout', 'open-object', 'open-class'] as const
-/** `refused`: the object threw a RangeError or TypeError. `open-…`: that circuit breaker is open, and the call was not made. */
+/** `refused` means that the object rejected the arguments. `open-…` means that an open circuit breaker prevented the call. */
 export type CallEnd = (typeof CALL_ENDS)[number]
 
 export const EXPORT_ENDS = ['exported', 'failed', 'dropped'] as const
@@ -61,7 +61,7 @@ export const objectClasses = () => [...breakers.keys()]
 /** Durable Objects count as slow when at least this share of recent calls was late. */
 const SLOW_SHARE = 0.5
 
-/** Returns true if Durable Objects answer most calls late. */
+/** Returns true if Durable Objects have recently been slow to respond to most calls. */
 export function isSlow(nowMs: number): boolean {
   let [calls, late] = [0, 0]
   for (const table of breakers.values()) {
@@ -75,7 +75,7 @@ export function isSlow(nowMs: number): boolean {
 let name: string | undefined
 let startedAtMs: number | undefined
 
-/** Returns the name and start time of this isolate. The first request sets them, because a Worker has no clock and no randomness before. */
+/** Returns this isolate's name and start time. Both are set on first use, because a Worker has no clock or randomness during startup. */
 export function isolate(): { readonly name: string; readonly startedAtMs: number } {
   startedAtMs ??= Date.now()
   name ??= crypto.randomUUID().slice(0, 8)

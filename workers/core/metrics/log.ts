@@ -1,5 +1,5 @@
-// The log: one line of JSON for each failed or traced request, with a rate limit. It contains no headers, addresses or bodies, only the
-// route's pattern. Text that looks like a key, a pass or an id is removed from errors.
+// Writes one line of JSON for each failed or traced request, subject to a rate limit. A line contains the route's pattern, but never
+// headers, addresses or bodies. Anything in an error that looks like a key, a pass or an id is redacted.
 
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import {
@@ -57,7 +57,7 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
   console.log(JSON.stringify(entry))
 }
 
-/** Returns the error's name, message and stack. The stack shows only places in our code. */
+/** Returns the error's name, message and stack. The stack is reduced to function names. */
 function errorText(error: unknown): string {
   if (!(error instanceof Error)) return redacted(typeof error)
   const { name, message, stack = '' } = error
@@ -72,7 +72,7 @@ function redacted(text: string): string {
   return text.replace(SECRET_PATTERN, shortened)
 }
 
-/** Long enough to distinguish ids. */
+/** Keeps just enough of a value to tell ids apart. */
 function shortened(text: string): string {
   return `${text.slice(0, 8)}…`
 }

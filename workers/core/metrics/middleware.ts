@@ -9,7 +9,7 @@ import { log } from './log.ts'
 import { exportSpans, meterFor, type RequestMeter, type TraceSettings } from './request-meter.ts'
 
 const METHODS: readonly string[] = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
-/** The pattern of requests that no route serves. */
+/** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
 /** While the settings are invalid, nothing is traced. */
 const NO_TRACES: TraceSettings = { TRACE_SAMPLE: 0, TRACE_COLLECTOR: '', TRACE_HEADERS: {} }
@@ -18,7 +18,7 @@ const failedRoutes = new WeakMap<Request, string>()
 /** Returns the method and pattern of the route if the edge failed to answer the request. */
 export const failedRouteOf = (request: Request) => failedRoutes.get(request)
 
-/** `start` gives the request its meter, and everything else that handlers need. */
+/** Runs and measures the rest of the request. `start` receives the request's meter before any handler runs. */
 export async function measure(
   c: EdgeContext,
   pattern: string,
@@ -28,7 +28,7 @@ export async function measure(
 ): Promise<void> {
   const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
-  // A request ends when its client disconnects. `waitUntil` makes sure that it is still counted, and releases its resources.
+  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that it is still counted and releases its resources.
   const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
   c.executionCtx.waitUntil(done)
   await done
@@ -62,7 +62,9 @@ function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings:
   if (exported !== undefined) c.executionCtx.waitUntil(exported)
 }
 
-/** Status 501 means that a feature is not set up, which is no failure. A refused socket has the same status as an open one. */
+/**
+ * Status 501 only means that a feature is not configured. A refused socket has status 101 like an accepted one, so it needs its own check.
+ */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res
   if (wasShed || status === 501) return false

@@ -1,5 +1,5 @@
-// Calls from the Worker to Durable Objects. Each call passes the circuit breakers of its class, has a timeout, is counted, and is a span if
-// its request is traced. Handlers do not notice: their bindings do all of this.
+// Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a timeout, is counted, and becomes a span
+// if the request is traced. Handlers use the wrapped bindings exactly as they would use the real ones.
 
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -19,9 +19,9 @@ const METER = Symbol('meter')
 type MeteredEnv = Env & { readonly [METER]: RequestMeter }
 type Bindings = Readonly<Record<string, Namespace<object>>>
 
-/** `objects`: classes by their bindings. Returns a function that gives a request its environment. */
+/** Takes the class names keyed by binding, and returns a function that wraps the environment for one request. */
 export function meterObjects(objects: Readonly<Record<string, string>>) {
-  /** Getters, because most requests use one binding. */
+  /** Bindings are wrapped lazily by getters, because most requests use only one of them. */
   const propertiesFor = (env: Bindings) =>
     Object.fromEntries(
       Object.entries(objects).map(([binding, objectClass]) => [
@@ -33,7 +33,10 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
         },
       ]),
     )
-  /** An isolate has one environment. A class makes an object for each request faster than `Object.create`. */
+  /**
+   * An isolate normally has one environment, so we build one class for it. Instantiating a class per request is faster than
+   * `Object.create`.
+   */
   const classes = new WeakMap<Env, new (meter: RequestMeter) => MeteredEnv>()
   return (env: Env, meter: RequestMeter): Env => {
     const Metered =
@@ -58,7 +61,7 @@ function metered(namespace: Namespace<object>, objectClass: string, meter: Reque
     getByName: (name, options) =>
       new Proxy(namespace.getByName(name, options), {
         get: (stub, method) => {
-          // `await` asks every value for this method.
+          // `await` looks for a `then` method, and must not mistake the stub for a promise.
           if (typeof method !== 'string' || method === 'then') return undefined
           return (...args: readonly unknown[]) => call({ objectClass, name, method, meter }, stub, args)
         },
@@ -88,7 +91,7 @@ type Callable = Readonly<Record<string, (...args: readonly unknown[]) => Promise
 async function call(target: CallTarget, stub: object, args: readonly unknown[]): Promise<unknown> {
   const { objectClass, name, method, meter } = target
   const beganAtMs = Date.now()
-  // The health route must reach objects that fail, above all.
+  // Health probes bypass the breaker, because failing objects are exactly what they need to reach.
   const verdict = method === 'probe' ? undefined : breakersOf(objectClass).tryCall(name, beganAtMs)
   if (verdict?.pass === false) {
     countCall(objectClass, `open-${verdict.by}`)
@@ -101,12 +104,13 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
   try {
     if (tracing === undefined || isFetch) {
       const invoke = () => (stub as Callable)[method]?.(...args)
-      // Only sockets are fetched. Their clients give up after ten seconds themselves, and a timer would cost a tenth of a join.
+      // `fetch` is only used to open sockets. Clients have their own ten-second timeout, and a timer here would add 10% to the cost of a
+      // join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
       recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer
     }
-    // RPC carries no headers. The object answers with the time it worked, and the Worker makes its span.
+    // RPC has no headers for the trace context. Instead, the object returns its timing and the Worker creates the span.
     const { answer, ...timing } = (await withCallTimeout(() =>
       (stub as Callable).timed?.(method, args),
     )) as Timed
@@ -121,9 +125,9 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
 
 function endOf(error: unknown): CallEnd {
   if (error instanceof Unavailable) return 'timeout'
-  // An open circuit breaker would hide this cause, and would block the reads that still work.
+  // A quota error must not open the breaker, which would hide the cause and block reads that still work.
   if (quotaProblemOf(error) !== undefined) return 'refused'
-  // The object works, and says that the arguments or the settings are wrong.
+  // These errors mean that the object is healthy but rejected the arguments or the settings.
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
 }
 
@@ -156,9 +160,9 @@ function recordCall(
     meter.within(tracing, { name: `${objectClass} answers ${method}`, ...timing, failed, attributes })
 }
 
-/** Rejects after `CALL_TIMEOUT_MS`. The object may still do what it was asked. */
+/** Rejects after `CALL_TIMEOUT_MS`. The object may still complete the call. */
 async function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
   const answer = await within(CALL_TIMEOUT_MS, async () => invoke())
-  if (answer === undefined) throw new Unavailable('an object did not answer in time', BREAKER_OPEN_MS)
+  if (answer === undefined) throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
   return answer.value
 }

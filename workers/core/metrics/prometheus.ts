@@ -3,7 +3,7 @@
 
 import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
 
-/** Labels as Prometheus writes them, such as `method="GET",route="/health"`. They are also the key of the value. */
+/** Labels in Prometheus syntax, such as `method="GET",route="/health"`. The string also serves as the key of the series. */
 export type Labels = string
 
 type MetricType = 'counter' | 'gauge' | 'histogram'
@@ -20,7 +20,7 @@ const escaped = (text: string) => text.replace(/[\\"\n]/g, (one) => (one === '\n
 export class Counter {
   readonly #values = new Map<Labels, number>()
 
-  /** Known labels start at 0, because an alert needs a series before the first event. */
+  /** Series with known labels start at 0, because alert rules need a series to exist before its first event. */
   constructor(known: readonly Labels[] = []) {
     for (const labels of known) this.#values.set(labels, 0)
   }
@@ -35,7 +35,7 @@ export class Counter {
 }
 
 interface Observed {
-  /** The counts of all buckets, and of larger values. */
+  /** One count per bucket, plus a last one for values above the highest bound. */
   readonly counts: number[]
   sum: number
 }
@@ -65,7 +65,7 @@ export class MetricsPage {
   #text = ''
   readonly #common: Labels
 
-  /** `common`: labels of all metrics on the page, except those of networks. */
+  /** `common` is added to every series except those written with `sharedGauge`. */
   constructor(common: Labels) {
     this.#common = common
   }
@@ -84,7 +84,7 @@ export class MetricsPage {
     for (const [labels, value] of values) this.#line(name, labels, value)
   }
 
-  /** Adds a metric of a network. It is the same from every isolate. */
+  /** Adds a network-wide gauge. It has no isolate label, because every isolate reports the same value. */
   sharedGauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
     this.#head(name, help, 'gauge')
     for (const [labels, value] of values) this.#text += `${name}{${labels}} ${value}\n`

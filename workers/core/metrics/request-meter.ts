@@ -1,4 +1,5 @@
-// The measurements of one request: its name in metrics, its trace, and its errors.
+// Tracks the timing, failure and trace spans of one request. This file also decides which requests are traced, and exports their spans to
+// the collector after the response has been sent.
 
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -20,14 +21,15 @@ import {
 import type { Settings } from '../settings/settings.ts'
 import { counters, type EXPORT_ENDS, isolate } from './counters.ts'
 
-// Chooses the requests that are traced, and sends their spans to the collector, in one request after the answer.
-
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
 const RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
 let paidUntilMs = FULL
 
-/** Traces a share of all requests, and those that the client traces, up to a limit per second. If the share is 0, nothing is traced. */
+/**
+ * Creates the meter for a request. A random sample of requests is traced, as are those that the client is tracing, up to a rate limit. A
+ * sample rate of 0 disables both.
+ */
 export function meterFor(
   request: Request,
   { TRACE_SAMPLE: sample }: TraceSettings,
@@ -43,14 +45,14 @@ export function meterFor(
   return new RequestMeter(nowMs, { traceId, spanId: newSpanId(randomBytes), sampled: true }, parent?.spanId)
 }
 
-/** From the header, or from the URL of sockets, because browsers cannot set headers for those. */
+/** Reads the client's trace context from the header, or from the URL because browsers cannot set headers on WebSockets. */
 function parentOf({ headers, url }: Request): TraceContext | undefined {
   return parseTraceparent(headers.get(TRACE_HEADER) ?? new URL(url).searchParams.get(TRACE_HEADER))
 }
 
 let exportsInFlight = 0
 
-/** Returns a promise while spans are sent, and undefined if there is nothing to send. */
+/** Starts exporting the spans. Returns undefined if nothing is sent. */
 export function exportSpans(
   { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers }: TraceSettings,
   spans: readonly Span[],
@@ -81,7 +83,7 @@ async function post(
       method: 'POST',
       headers: { ...headers, 'Content-Type': 'application/json' },
       body: JSON.stringify(exportRequest(service, spans)),
-      // No redirects, because they would get the collector's headers.
+      // Following a redirect would leak the collector's credentials.
       redirect: 'manual',
       signal: AbortSignal.timeout(TRACE_EXPORT_TIMEOUT_MS),
     })
@@ -98,7 +100,7 @@ function count(end: (typeof EXPORT_ENDS)[number]): void {
 
 export const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
-/** A call in progress, which becomes a span. */
+/** An outgoing call that will become a span when it ends. */
 export interface Tracing {
   readonly spanId: string
   /** The trace context for the called object. */
@@ -111,7 +113,7 @@ export class RequestMeter {
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
   failure: { readonly of: string; readonly error: unknown } | undefined
-  /** True if the request was refused because of overload. That is counted, not logged. */
+  /** True if the request was refused because of overload. Such refusals are counted but not logged. */
   wasShed = false
   readonly #spans: Span[] = []
 
@@ -139,7 +141,7 @@ export class RequestMeter {
     this.#spans.push({ ...span, traceId, spanId, parentSpanId, kind: 'client' })
   }
 
-  /** The time that the called object measured. */
+  /** Adds a child span for the time that the called object measured itself. */
   within(
     { spanId: parentSpanId }: Tracing,
     span: Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>,
@@ -150,7 +152,7 @@ export class RequestMeter {
     this.#spans.push({ ...span, traceId, spanId: newSpanId(randomBytes), parentSpanId, kind: 'server' })
   }
 
-  /** Returns all spans, that of the request first. */
+  /** Returns all spans, starting with the request's own. */
   spans(own: Pick<Span, 'name' | 'endedAtMs' | 'failed' | 'attributes'>): readonly Span[] {
     const { trace, parentSpanId, beganAtMs } = this
     if (trace === undefined) return []

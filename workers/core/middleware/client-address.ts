@@ -1,5 +1,5 @@
-// The address that a request comes from, for limits: an IPv4 address, or the /64 of IPv6 that one household has.
-// Durable Objects get a keyed hash of it. So they can count sockets, and know no address.
+// Determines the client address that rate limits apply to: an IPv4 address, or the IPv6 /64 prefix that one household gets. Durable Objects
+// receive only a keyed hash of it, so they can count sockets per address without learning the address.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,7 +13,7 @@ const TAG_BYTES = 12
 const subtle = crypto.subtle as unknown as Subtle
 const hash = nativeHash(subtle, keptHmacKeys(subtle, 1))
 
-/** Returns undefined if addresses are not limited: on a developer's machine, and in tests. */
+/** Returns the address to rate limit, or undefined for local requests, such as those in development and tests. */
 export function limitedAddress(request: Request, env: Env): string | undefined {
   return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
@@ -35,22 +35,22 @@ export async function hashAddress(
   return keyedHash(env, `address of ${purpose} ${address}`)
 }
 
-/** The text must begin with its purpose. */
+/** Hashes text with the edge's secret. The text must start with its purpose, so that hashes for different uses never collide. */
 export function keyedHash(env: Env, text: string): Promise<Uint8Array> {
   return hash.hmac(utf8(settings(env).PASS_SECRET), utf8(`waypost/1 ${text}`))
 }
 
-/** Returns undefined if the platform does not say. */
+/** Returns the client's address, or undefined if it is unknown or a loopback address. */
 export function addressOf(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
   if (address === undefined || address === '' || isLoopback(address)) return undefined
   return address.includes(':') ? prefixOf(address) : address
 }
 
-/** Development servers set it. Cloudflare never does. */
+/** Development servers report a loopback address, which Cloudflare never does. */
 const isLoopback = (address: string) => address === '::1' || address.startsWith('127.')
 
-/** Returns the first four of eight groups in one spelling, or the IPv4 address that is written as IPv6. */
+/** Returns the normalized /64 prefix of an IPv6 address, or the plain IPv4 form of an IPv4-mapped address. */
 function prefixOf(address: string): string {
   const inner = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
   if (inner !== undefined) return inner

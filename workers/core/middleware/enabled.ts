@@ -1,5 +1,5 @@
-// Refuses what the deployment has not enabled, and names the line that enables it: optional features, and networks other than `default`.
-// Each network has its own objects and limits, so a stranger who could invent names could multiply both.
+// Refuses requests for optional features and networks that the deployment has not enabled. Each error names the line of configuration to
+// add. Networks must be listed because each has its own objects and limits, which an attacker could multiply by inventing names.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../feature.ts'
@@ -20,7 +20,7 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   const isListed = c.get('settings').FEATURES.includes(name)
   if (isListed && c.get('features').some((feature) => feature.name === name)) return undefined
   if (optional?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, optional.socketRefusal)
-  // Every configuration that we write has the setting, except that of an application's own Worker.
+  // Every configuration that we generate sets FEATURES, so without it this must be an application's own Worker.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
   const advice = isOwnWorker
     ? `add this line to your Worker: ${exportLine(name)}`
@@ -29,7 +29,10 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   return refuse(c, 403, 'disabled', message, { detail: message })
 }
 
-/** Cloudflare creates a class only if the configuration declares it. Returns what to add if that of an exported feature is missing. */
+/**
+ * Cloudflare creates a class only if the configuration declares it. If an exported feature's class is not declared, this returns
+ * instructions for adding it.
+ */
 export function missingBinding(env: object): string | undefined {
   const objects = Object.values(exportedFeatures).flatMap((feature) => Object.entries(feature.objects ?? {}))
   const [binding, name] = objects.find(([each]) => !(each in env)) ?? []

@@ -1,5 +1,5 @@
-// Refuses requests before any other work while the isolate is overloaded. Each address may still make the requests
-// that a page needs to load. A refusal here costs two thirds of the cheapest later one.
+// Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points. `shedEarly` runs before routing, where a refusal
+// is a third cheaper than anywhere later. `shedLoad` runs after the other checks, because it needs the route's priority.
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
@@ -20,7 +20,7 @@ import { COMMON_HEADERS, PREFLIGHT_HEADERS } from './response-headers.ts'
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
 
-/** Returns undefined for most requests, without waiting. */
+/** Limits each address while too many requests are arriving. In the normal case it returns undefined synchronously. */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
   if (!shedder.countArrival(arrivalsMax(env), nowMs)) return undefined
@@ -30,7 +30,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
-/** Invalid settings are reported by the app. */
+/** Returns 0 if a setting is invalid, so that the request goes on to the check that reports the problem. */
 function arrivalsMax(env: Env): number {
   try {
     return settings(env).OVERLOAD_REQUESTS_PER_SECOND
@@ -46,7 +46,7 @@ async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<
   if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
-  // Upgrades get the same answer. Opening a socket to send the reason would cost too much.
+  // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason would cost too much.
   return new Response(JSON.stringify({ error: { code: 'rate-limited', message, retryAfterMs: waitMs } }), {
     status: 429,
     headers: headersFor(request, env, {
@@ -82,7 +82,7 @@ async function hasPass(request: Request, env: Env): Promise<boolean> {
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }
 
-/** Returns the network and id of the peer whose valid pass the request shows. */
+/** Returns the network and id of the peer if the request carries a valid pass. */
 export async function passHolderOf(request: Request, env: Env): Promise<string | undefined> {
   const text =
     offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ??

@@ -1,5 +1,5 @@
-// Decides whether a request names this edge. A client signs the origin that it calls. If the edge believed every Host
-// header, a proxy under another name could forward that signature and keep the client's pass.
+// Checks that a request's host really belongs to this edge. To get a pass, a client signs the origin that it is calling. If the edge
+// trusted any Host header, a proxy under another name could forward that signature and keep the client's pass.
 
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/
 
@@ -21,8 +21,8 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
   const { origin, hostname, protocol } = new URL(request.url)
   if (LOOPBACK.test(hostname)) return true
   if (listed.size > 0) return listed.has(origin)
-  // Cloudflare routes only the Worker's own hostnames to it. Bare workerd names no data centre.
-  // wrangler invents one, but serves HTTP.
+  // Cloudflare routes only the Worker's own hostnames to it. Bare workerd reports no data centre, and wrangler makes one up but serves
+  // plain HTTP.
   const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
   return isRouted || isLocalHost(hostname)
 }

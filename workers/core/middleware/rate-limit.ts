@@ -1,4 +1,5 @@
-// Limits requests by address, then by network. It is the cheapest check, so it comes before anything is parsed.
+// Rate limits per address, network and peer. Each isolate counts on its own, so these limits are approximate, and the exact ones are
+// enforced in Durable Objects. If Cloudflare's rate limiting binding is configured, it adds a limit across the whole data centre.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -15,19 +16,16 @@ import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 
-/** The burst, in seconds of the rate. A page sends many requests when it opens, and few later. */
+/** A burst is this many seconds' worth of the rate, because a page sends many requests when it loads and few afterwards. */
 const RATE_BURST_SECONDS = 10
 /**
- * The part of a burst that each priority can use. So a flood of reads leaves half of an address's burst to peers behind it that join rooms
- * or fetch mail.
+ * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an address's burst for peers at the same
+ * address that want to join rooms or fetch mail.
  */
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 const REQUEST_REFUSALS_PER_SECOND = 5
-/** An address that used up its new sockets has all of them again after this time. */
+/** How long an address's allowance of new sockets takes to refill. */
 const CONNECTIONS_REFILL_SECONDS = 60
-
-// Rate limits of this isolate for each address, peer and network. A deployment has many isolates, so exact limits are in the Durable
-// Objects. Cloudflare's own binding counts for a whole data centre.
 
 const addresses = new BucketTable(RATE_BUCKETS_MAX)
 const peers = new BucketTable(RATE_BUCKETS_MAX)
@@ -37,16 +35,16 @@ const freePasses = new BucketTable(RATE_BUCKETS_MAX)
 const refusalBudget = new BucketTable(RATE_BUCKETS_MAX)
 const floodReports = new BucketTable(RATE_BUCKETS_MAX)
 
-/** 0: no wait. */
+/** Milliseconds until the request may be retried, or 0 if it is allowed now. */
 type WaitMs = number
 
-/** Limits the reports of floods to the blacklist. */
+/** Each flooding peer is reported to the blacklist at most once a minute. */
 const FLOOD_REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
 const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
-/** The period in wrangler.toml. The binding does not say when to try again. */
+/** The period of the binding in wrangler.toml. We use it as the retry delay, because the binding does not return one. */
 const BINDING_PERIOD_MS = 10_000
 
-/** Limits a peer with a pass. Reports it as flooding if it ignores hundreds of refusals. */
+/** Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores hundreds of refusals. */
 export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   if (limitedAddress(c.req.raw, c.env) === undefined) return 0
   const nowMs = Date.now()
@@ -61,7 +59,7 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   return wait
 }
 
-/** Limits the new sockets of an address. Durable Objects count the open ones. */
+/** Limits how fast an address opens sockets. Durable Objects limit how many it keeps open. */
 export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
   if (max === 0) return 0
@@ -69,13 +67,13 @@ export function connectionWaitMs(env: Env, address: string, nowMs: number): Wait
   return connections.takeOrWaitMs(address, rate, nowMs)
 }
 
-/** Counts a pass that costs this address no work. Returns false if it had its free passes of this hour. */
+/** Uses up one of the passes that this address gets each hour without proof of work. Returns false if none is left. */
 export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
   return rate !== undefined && (address === undefined || freePasses.take(address, rate, nowMs).ok)
 }
 
-/** Returns true if the next pass of this address costs no work. */
+/** Returns true if this address can get its next pass without proof of work. */
 export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
   return rate !== undefined && (address === undefined || freePasses.waitMs(address, rate, nowMs) === 0)
@@ -86,7 +84,7 @@ function freePassRate(env: Env): Rate | undefined {
   return burst === 0 ? undefined : { perSecond: burst / 3_600, burst }
 }
 
-/** Asks Cloudflare's counter, if there is one. If it fails, only the limits here count. */
+/** Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the isolate's own limits apply. */
 async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
   if (env.RATE_LIMITER === undefined) return 0
   try {
@@ -119,7 +117,7 @@ function waitMs(
   return perSecond === 0 ? 0 : buckets.takeOrWaitMs(name, rateOf(perSecond), nowMs, RATE_SHARES[priority])
 }
 
-/** Returns undefined without waiting if addresses are not limited. */
+/** Applies the limits of the address and the network. Returns undefined synchronously for local requests. */
 export function checkRates(c: EdgeContext): undefined | Promise<Response | undefined> {
   const address = limitedAddress(c.req.raw, c.env)
   return address === undefined ? undefined : checkAddress(c, address)
@@ -130,7 +128,7 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
   const priority = c.get('priority')
   const nowMs = Date.now()
   const localMs = waitMs(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND, priority, nowMs)
-  // Cloudflare's counter knows no priorities, so it does not decide on critical requests.
+  // Cloudflare's binding is unaware of priorities, so critical requests skip it.
   const retryAfterMs = localMs > 0 || priority === 'critical' ? localMs : await bindingWaitMs(env, address)
   if (retryAfterMs > 0) return refuseForNow(c, 'too many requests from this address', retryAfterMs)
   const busyMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0

@@ -1,5 +1,5 @@
-// Refuses requests before their bodies are read: by method, declared length, host, origin, country or autonomous system. An
-// unknown country or system fails an allow-list.
+// Filters requests by method, declared length, host, origin, country and autonomous system, before any body is read. A request whose
+// country or autonomous system is unknown fails an allow-list.
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
@@ -8,7 +8,7 @@ import { refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { isOwnOrigin } from './own-origin.ts'
 
-/** The platform's data about a request. A local edge has none. */
+/** The location that Cloudflare attaches to a request. It is absent on a local edge. */
 interface Located {
   readonly cf?: { readonly country?: unknown; readonly asn?: unknown }
 }
@@ -43,12 +43,12 @@ function checkOrigin(c: EdgeContext): Response | undefined {
   const { ORIGINS, COUNTRIES, ASNS } = c.get('settings')
   if (ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any') return undefined
   const { pathname, origin: own } = new URL(c.req.url)
-  // Monitoring may come from anywhere.
+  // The health route is exempt, because uptime monitors can be anywhere.
   if (pathname === '/health') return undefined
   const origin = c.req.header('Origin')
-  // Only browsers always send an origin, and this setting is only about pages.
+  // Requests without an Origin header pass, because this setting only restricts web pages.
   if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin))
-    return refuse(c, 403, 'origin-denied', 'this edge serves only pages of other origins')
+    return refuse(c, 403, 'origin-denied', "this page's origin is not listed in the edge's ORIGINS setting")
   const { country, asn } = (c.req.raw as unknown as Located).cf ?? {}
   if (!isAllowed(COUNTRIES, textOf(country)))
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')

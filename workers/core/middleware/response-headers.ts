@@ -1,8 +1,8 @@
-// Security headers and CORS for every answer. No answer may be embedded, sniffed or run. Every page may read them, unless the deployment
-// names some, because no cookies are used. The dashboard's files have headers of their own.
+// Adds security and CORS headers to every response. Responses cannot be framed, sniffed or executed. Any page may read them unless ORIGINS
+// restricts that, which is safe because the edge uses no cookies. The dashboard's files have their own headers.
 //
-// hono's middleware changes finished answers, which takes 0.1 ms for each request: two thirds of what the platform needs. So it handles
-// only preflights. These headers are set before the answer is made.
+// hono's CORS middleware modifies the finished response, which costs 0.1 ms per request (two thirds of the platform's own overhead). We use
+// it only for preflights, and otherwise set the headers before the response is created.
 
 import type { MiddlewareHandler, Next } from 'hono'
 import { cors } from 'hono/cors'
@@ -24,7 +24,7 @@ const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 const ALLOWED_HEADERS = ['Authorization', 'Content-Type', 'If-None-Match', 'traceparent']
 const PREFLIGHT_SECONDS = 86_400
 
-/** For answers that are made outside the app. */
+/** Headers for responses that are created before the request reaches hono. */
 export const COMMON_HEADERS: Readonly<Record<string, string>> = {
   'Access-Control-Expose-Headers': EXPOSED_HEADERS.join(','),
   'X-Content-Type-Options': 'nosniff',
@@ -50,7 +50,7 @@ const preflight = cors({
 })
 
 export function responseHeaders(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
-  // The answer to an upgrade cannot be changed.
+  // The headers of a WebSocket upgrade response cannot be changed.
   if (isUpgrade(c.req.raw)) return next()
   for (const [name, value] of commonEntries) c.header(name, value)
   if (c.req.method === 'OPTIONS') return preflight(c, next)
@@ -61,6 +61,6 @@ export function responseHeaders(c: EdgeContext, next: Next): ReturnType<Middlewa
 function setAllowedOrigin(c: EdgeContext): void {
   const readable = allowedOrigin(c.req.raw.headers.get('Origin') ?? '', c.env)
   if (readable !== null) c.header('Access-Control-Allow-Origin', readable)
-  // Tells caches that the answer depends on the origin.
+  // Tells caches that the response depends on the origin.
   if (readable !== '*') c.header('Vary', 'Origin', { append: true })
 }

@@ -1,4 +1,5 @@
-// The first request of a client. It gets the versions, limits, ICE servers, other edges, and a challenge for its first pass.
+// The bootstrap route, which tells a client the edge's versions, limits, ICE servers and fallback edges, and gives it a challenge for its
+// first pass.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -34,7 +35,10 @@ import {
 import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const region = oneOf(REGIONS)
-/** Peers see the site. It is too short to identify an address, and a collision costs only an attempt. */
+/**
+ * The site id lets peers notice that they share an address. It is too short to reveal the address, and a collision only wastes one
+ * connection attempt.
+ */
 const SITE_BYTES = 2
 
 export const IceServer = object(
@@ -50,23 +54,26 @@ const FIELDS = {
   version: object({ software: text(), wire: count }),
   network: networkName,
   access: described(
-    'Who may enter: everyone, users with a token, or users that the hook allows',
+    'Who may connect: everyone, users with a token, or users that the `authorize` hook allows',
     oneOf(ACCESS_MODES),
   ),
-  region: optional(described('Of the caller. Absent if the platform does not say', region)),
-  iceServers: described('STUN servers. TURN servers need a pass', list(IceServer)),
-  turn: optional(described('GET /v1/turn has more ICE servers', only(true))),
+  region: optional(described('The region of the caller, if it is known', region)),
+  iceServers: described(
+    'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
+    list(IceServer),
+  ),
+  turn: optional(described('Present if GET /v1/turn returns additional ICE servers', only(true))),
   paths: object({
-    centsMax: described('Links do not choose a path that costs more cents per GB', decimal),
-    turnCents: described('Cents per GB through TURN', decimal),
-    site: optional(described('The same for callers with the same address', base64url)),
+    centsMax: described('The highest cost of a path that links will choose, in cents per GB', decimal),
+    turnCents: described('The cost of TURN traffic, in cents per GB', decimal),
+    site: optional(described('An id that is equal for callers at the same IP address', base64url)),
   }),
   relays: described(
-    'Edges that a client may use, this one among them, the best for the caller first',
+    'The edges that the caller may use, including this one, best first',
     list(object({ url: text(), region: optional(region) })),
   ),
-  challenge: described('What the request for a pass must answer', base64url),
-  difficulty: described('How much work that takes: zero bits of each puzzle', count),
+  challenge: described('The challenge to sign when requesting a pass', base64url),
+  difficulty: described('The required proof of work, as the number of zero bits per puzzle', count),
   limits: object({
     messageBytesMax: count,
     metadataBytesMax: count,
@@ -83,7 +90,7 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   const parts = features.flatMap(({ bootstrap }) => bootstrap ?? [])
   const fields = Object.assign({}, FIELDS, ...parts.map((part) => part.fields))
   return {
-    summary: 'What a client needs to know of this edge',
+    summary: 'Get the information that a client needs to connect',
     access: 'public',
     query: Object.assign({ network: networkName }, ...parts.map((part) => part.query)),
     answers: {
@@ -123,7 +130,9 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   }
 }
 
-/** Lists the edges that a client may use, the best first. `own` got this request, so it runs near the client. */
+/**
+ * Lists the edges that a client may use, best first. `own` is the edge that received this request, so it is assumed to be near the client.
+ */
 function relaysFor(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
   const others = named.filter(({ url }) => url !== own)
   const mean = (1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)) / (1 + others.length)

@@ -1,5 +1,5 @@
-// Reports whether this edge works. For anonymous callers it makes one cached call of the `budget` service, which shows that objects
-// answer and that no quota has run out. With the admin token it also reaches an object of each class, and shows the use of the budgets.
+// The health route. For anonymous callers it makes one cached call to the `budget` service, which shows that Durable Objects respond and
+// that no quota has run out. With the admin token it also probes one object of each class and reports budget usage.
 
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
@@ -10,9 +10,9 @@ import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
 import { anyOf, count, described, json, ms, object, oneOf, only, optional, text } from '../schema.ts'
 import { within } from '../time-limit.ts'
 
-/** A healthy object answers in milliseconds. Monitoring gives up after a few seconds. */
+/** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
 const PROBE_TIMEOUT_MS = 3_000
-/** An isolate answers anonymous callers from one check for this long, so they cannot use up the plan's object requests. */
+/** How long a result is reused for anonymous callers, so that they cannot use up the plan's Durable Object requests. */
 const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. No network has this name. */
 const PROBED = '/health'
@@ -31,13 +31,13 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   const body = object(
     {
       status: oneOf(['ok', 'quota', 'unavailable']),
-      reason: optional(described('What is wrong', text())),
+      reason: optional(described('The cause, if the status is not `ok`', text())),
       version: text(),
-      uptimeMs: described('Of this isolate', ms),
-      objects: optional(described('With the admin token', object(probes))),
+      uptimeMs: described('The uptime of this isolate', ms),
+      objects: optional(described('Included only for requests with the admin token', object(probes))),
       budget: optional(
         described(
-          'With the admin token',
+          'Included only for requests with the admin token',
           object({ rowsToday: count, bytesToday: count, storedBytes: count }),
         ),
       ),
@@ -50,7 +50,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     access: 'public',
     priority: 'critical',
     answers: {
-      200: json('It works', body),
+      200: json('The edge is healthy', body),
       503: json('A quota is used up, or an object did not answer', body),
     },
     errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
@@ -58,7 +58,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   }
 }
 
-/** The clock of a Worker stands still while it starts, so the first request counts as the start. */
+/** The clock of a Worker does not advance during startup, so the first request counts as the start. */
 let startedAtMs: number | undefined
 
 let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined

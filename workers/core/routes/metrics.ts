@@ -1,4 +1,4 @@
-// Returns the measurements of this isolate in the text format of Prometheus. Features add metrics of the requested networks.
+// Serves this isolate's metrics in the Prometheus text format. Features add the metrics of any networks that the request names.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -16,8 +16,8 @@ const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 export const metricsRoutes: Routes = {
   'GET /metrics': {
-    summary: 'What this isolate has measured, for Prometheus',
-    // Operators look here when something is wrong.
+    summary: 'Get the metrics of this isolate in the Prometheus format',
+    // Operators need metrics most when the edge is overloaded.
     priority: 'critical',
     access: 'viewer',
     query: {
@@ -26,7 +26,9 @@ export const metricsRoutes: Routes = {
         list(networkName, { maxItems: METRICS_NETWORKS_MAX }),
       ),
     },
-    answers: { 200: { description: 'Text format 0.0.4', content: { 'text/plain': text() } } },
+    answers: {
+      200: { description: 'Prometheus text format, version 0.0.4', content: { 'text/plain': text() } },
+    },
     errors: { 400: ['bad-name'] },
     handler: metrics,
   },
@@ -38,9 +40,13 @@ async function metrics(c: EdgeContext): Promise<Response> {
   const { name, startedAtMs } = isolate()
   const page = new MetricsPage(labels({ isolate: name }))
   const build = labels({ version: VERSION, wire: WIRE_VERSION })
-  page.gauge('waypost_build_info', 'What runs.', [[build, 1]])
+  page.gauge('waypost_build_info', 'The software and wire protocol versions.', [[build, 1]])
   const started = startedAtMs / 1_000
-  page.gauge('waypost_isolate_start_time_seconds', 'When this isolate answered first.', [['', started]])
+  page.gauge(
+    'waypost_isolate_start_time_seconds',
+    'Unix time at which this isolate handled its first request.',
+    [['', started]],
+  )
   const { bits } = await admissionContext(c.env)
   page.gauge('waypost_proof_of_work_bits', 'How hard a proof of work is now.', [['', bits(nowMs)]])
   writeRequests(page)
@@ -51,24 +57,32 @@ async function metrics(c: EdgeContext): Promise<Response> {
 
 function writeRequests(page: MetricsPage): void {
   const { requests, durations, refusals, upgrades, shed, passes, exports, unlogged } = counters
-  page.counter('waypost_http_requests_total', 'Requests answered, by the pattern of their route.', requests)
-  page.histogram('waypost_http_request_duration_seconds', 'How long answers took.', durations)
+  page.counter('waypost_http_requests_total', 'HTTP requests handled, by method, route and status.', requests)
+  page.histogram('waypost_http_request_duration_seconds', 'HTTP request duration, by route.', durations)
   page.gauge(
     'waypost_http_requests_in_flight',
     'Requests in progress, by priority.',
     PRIORITIES.map((priority) => [labels({ priority }), shedder.inFlight(priority)]),
   )
   page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)
-  page.counter('waypost_refusals_total', 'What was refused, by code, over HTTP or a socket.', refusals)
-  page.counter('waypost_upgrades_total', 'WebSockets asked for.', upgrades)
+  page.counter(
+    'waypost_refusals_total',
+    'Refused requests, by error code and by whether they were refused over HTTP, over a socket, or early by the load shedder.',
+    refusals,
+  )
+  page.counter('waypost_upgrades_total', 'WebSocket upgrades, by route and outcome.', upgrades)
   page.counter('waypost_passes_issued_total', 'Passes given for a proof of work.', passes)
-  page.counter('waypost_trace_exports_total', 'Traces handed to the collector, or not.', exports)
+  page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', exports)
   page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
 }
 
 function writeObjects(page: MetricsPage, nowMs: number): void {
-  page.counter('waypost_object_calls_total', 'Calls of objects, by outcome.', counters.calls)
-  page.histogram('waypost_object_call_duration_seconds', 'How long calls took.', counters.callDurations)
+  page.counter('waypost_object_calls_total', 'Durable Object calls, by class and outcome.', counters.calls)
+  page.histogram(
+    'waypost_object_call_duration_seconds',
+    'Durable Object call duration, by class.',
+    counters.callDurations,
+  )
   const perClass = (values: (of: string) => Readonly<Record<string, number>>, label: string) =>
     objectClasses().flatMap((of) =>
       Object.entries(values(of)).map(([value, number]): [Labels, number] => [
@@ -80,17 +94,17 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
     Object.fromEntries(words.map((each) => [each, each === word ? 1 : 0]))
   page.gauge(
     'waypost_breaker_state',
-    'The breaker of each class: 1 for the state it is in.',
+    'Circuit breaker state of each class. The current state has the value 1.',
     perClass((of) => oneOf(BREAKER_STATES, breakersOf(of).state), 'state'),
   )
   page.gauge(
     'waypost_failing_objects',
-    'Objects that failed lately, by the state of their breakers.',
+    'Objects that failed recently, by the state of their circuit breakers.',
     perClass((of) => breakersOf(of).objects(), 'state'),
   )
   page.gauge(
     'waypost_dependency_health',
-    'Health of each class: 1 for its current status.',
+    'Health of each class. The current status has the value 1.',
     perClass((of) => oneOf(HEALTHS, breakersOf(of).health(nowMs)), 'health'),
   )
 }

@@ -1,5 +1,5 @@
-// Gives a pass to a peer that proves its key, and works for it if the edge asks for work. The body has one exact length
-// (protocol/core/admission/pass-request.ts), so others are refused before anything is parsed.
+// Issues a pass to a peer that proves ownership of its key and does any required proof of work. The body has a fixed length (see
+// protocol/core/admission/pass-request.ts), so any other length is refused before parsing.
 
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import type { AdmissionRefusal } from '../../../protocol/core/admission/refusals.ts'
@@ -27,21 +27,21 @@ const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>>
   forged: [403, 'the challenge was not made by this edge; get one from GET /v1/bootstrap'],
   expired: [
     410,
-    'the challenge has expired, or this address must work for its next pass; get a new one from GET /v1/bootstrap',
+    'the challenge has expired, or this address now needs proof of work; get a new one from GET /v1/bootstrap',
   ],
   spent: [409, 'the challenge was used already; get a new one from GET /v1/bootstrap'],
 }
 
 export const passRoutes: Routes = {
   'POST /v1/passes': {
-    summary: 'Get a pass for a proven key',
+    summary: 'Get a pass by proving ownership of a key',
     access: 'public',
     priority: 'high',
     query: { network: networkName },
     body: bytes(
-      'Challenge, proof of work, public key and signature, as protocol/core/admission/README.md lays them out',
+      'Challenge, proof of work, public key and signature, in the layout that protocol/core/admission/README.md specifies',
     ),
-    answers: { 200: json('Valid for an hour', Pass) },
+    answers: { 200: json('A pass that is valid for an hour', Pass) },
     errors: {
       400: ['malformed'],
       403: ['foreign', 'forged', 'wrong-proof-of-work', 'wrong-key', 'wrong-signature', 'blacklisted'],

@@ -1,4 +1,5 @@
-// Opens the socket of a room.
+// The route that opens a room's WebSocket. For group rooms it also adds the member's coarse location and network to the join frame (see
+// protocol/core/room/origin.ts).
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
@@ -18,9 +19,7 @@ import { regionOf } from '../region.ts'
 import { described, networkName, roomName } from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
-// Writes a member's origin into its join of a group (protocol/core/room/origin.ts).
-
-/** The data that Cloudflare adds to a request. A local edge may have none. */
+/** The location that Cloudflare attaches to a request. It may be absent on a local edge. */
 interface Located {
   readonly cf?: { readonly latitude?: unknown; readonly longitude?: unknown; readonly asn?: unknown }
 }
@@ -37,13 +36,13 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   return { ...join, metadata: concat([origin, join.metadata]) }
 }
 
-const path = { room: described('Any text on one line', roomName) }
+const path = { room: described('The name of the room, which can be any single line of text', roomName) }
 const query = { network: networkName }
 
 export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   summary: 'Join a room over a WebSocket',
   access: { right: 'join' },
-  description: 'Join and pass are subprotocols: see protocol/core/wire/WIRE.md.',
+  description: 'The join frame and the pass are sent as subprotocols. See protocol/core/wire/WIRE.md.',
   path,
   query,
   errors: { 400: ['bad-name'] },

@@ -1,4 +1,4 @@
-// The routes of a socket that Waypost's own clients open, and the request with which the Worker hands it to a Durable Object.
+// Helpers for WebSocket routes. They declare a route, and build the request that hands an admitted socket to its Durable Object.
 
 import { leaseHeader } from '../../../protocol/core/access/lease.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -12,11 +12,12 @@ import type { EdgeContext, Namespace, Route, Routes } from '../feature.ts'
 import { addressTag } from '../middleware/client-address.ts'
 import { refuse } from '../refusal.ts'
 
-// Passes the socket of another library's client to a Durable Object.
-
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
 
-/** `name` is the object's name within the network. The object does not get the client's query, because the token is in it. */
+/**
+ * Hands a third-party client's socket to the object called `name` in its network. The client's query is removed, because it contains the
+ * token.
+ */
 export async function passSocket(
   c: EdgeContext,
   objects: CompatObjects,
@@ -35,7 +36,9 @@ export function refuseIfFull(c: EdgeContext, answer: Response): Response {
   return refuse(c, 429, 'edge-busy', 'too many sockets in this object, or from this address')
 }
 
-export const SOCKET = { description: 'The socket. If it is refused, it says why and closes' }
+export const SOCKET = {
+  description: 'The WebSocket. If the request is refused, the socket sends the reason and closes',
+}
 
 interface SocketRoute
   extends Required<Pick<Route, 'summary' | 'access' | 'path' | 'query' | 'handler'>>,

@@ -1,4 +1,4 @@
-// Gives a peer the ICE servers of the deployment, and short-lived credentials if there is a TURN server among them.
+// Gives a peer the deployment's ICE servers, with short-lived credentials for any TURN servers among them.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
@@ -48,18 +48,20 @@ export const turnRoutes: Routes = {
     query: { network: networkName },
     answers: {
       200: json(
-        'All ICE servers, those of the bootstrap too',
+        'All ICE servers, including those from the bootstrap response',
         object(
           {
             iceServers: list(IceServerSchema),
             turnServers: optional(
               described(
-                'All servers of TURN_URLS, the nearest first, if there are several',
+                'The servers in TURN_URLS, nearest first. Present only if there are several',
                 list(object({ host: text(), score: decimal, server: IceServerSchema })),
               ),
             ),
-            expiresAtMs: nullable(described('By the clock of the edge. Null if nothing expires', ms)),
-            lifetimeMs: nullable(described('How long the credentials are valid from now on', ms)),
+            expiresAtMs: nullable(
+              described('When the credentials expire by the clock of the edge, or null if they do not', ms),
+            ),
+            lifetimeMs: nullable(described('How long the credentials remain valid', ms)),
           },
           'TurnCredentials',
         ),
@@ -87,13 +89,18 @@ async function turn(c: EdgeContext): Promise<Response> {
   const nowMs = Date.now()
   const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
   if (retryAfterMs > 0)
-    return refuse(c, 429, 'rate-limited', 'this peer asked for credentials too often', { retryAfterMs })
+    return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', { retryAfterMs })
   const { lifetimeMs } = provider
   const given = await serversOf(c, provider, nowMs + lifetimeMs)
   if (given === 'turn-refused')
-    return refuse(c, 502, given, 'the TURN service gives no credentials; check its key')
+    return refuse(
+      c,
+      502,
+      given,
+      'the TURN service refused to issue credentials; check TURN_KEY_ID and its token',
+    )
   if (given === 'turn-unavailable')
-    return refuse(c, 503, given, 'the TURN service does not answer; try again later', {
+    return refuse(c, 503, given, 'the TURN service is not responding; try again later', {
       retryAfterMs: TURN_RETRY_MS,
     })
   const body: TurnCredentials = {
@@ -117,7 +124,7 @@ async function serversOf(
   const { subject } = c.get('pass')
   const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
   const ranked = rankTurnServers(provider.urls, c.get('settings').TURN_REGIONS, peer)
-  // A browser reserves a port at each server in its list, so a connection begins with the nearest only.
+  // A browser reserves a port at each server in its list, so connections start with only the nearest servers.
   const nearest = ranked.slice(0, TURN_SERVERS_MAX).flatMap(({ urls }) => urls)
   const server = await coturnServer(nearest, provider.secret, subject, expiresAtMs)
   const turnServers = ranked.map(({ host, score, urls }) => ({ host, score, server: { ...server, urls } }))

@@ -1,4 +1,4 @@
-// Parses settings that are more than a number or a word. Each function returns undefined for a value that cannot be used.
+// Parsers for settings with structured values. Each returns undefined if the value is invalid.
 
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'

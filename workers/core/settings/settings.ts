@@ -1,5 +1,5 @@
-// The settings of the core: name, kind, default, range, and what each does. docs/operations.md shows the same table, and a test compares
-// the two. Durable Objects read the settings that they need themselves, because they start apart from the Worker.
+// The core's settings, with their defaults, ranges and descriptions. docs/operations.md has the same table, and a test keeps the two in
+// sync. Durable Objects read the settings that they need themselves, because they start independently of the Worker.
 
 import { optionalSecret, requiredSecret } from '../../../protocol/core/admission/keys.ts'
 import {
@@ -58,13 +58,13 @@ const TURN_LIFETIME_MAX_MS = 172_800_000
 const rate = (description: string, perSecond: number) =>
   integer(description, { default: perSecond, min: 0, max: 1_000_000 })
 const allowed = (names: string) =>
-  `must be ${names}, with commas between, all of them or none with ! before it`
+  `must be ${names}, separated by commas, with ! before either all of them or none`
 
 /** Cloudflare's public server. */
 const STUN_URL = 'stun:stun.cloudflare.com:3478'
 
 const NETWORKS = text<readonly string[]>(
-  'networks to serve besides `default`, separated by commas. `team-*`: all that begin with `team-`. `*`: all',
+  'Networks to serve in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name',
   '',
   'must be names of networks, separated by commas, each with an optional * at its end',
   (given) => {
@@ -75,25 +75,25 @@ const NETWORKS = text<readonly string[]>(
 
 const CLIENTS = {
   ROOM_REGION: text<string>(
-    'where new rooms are created, as a location hint such as `weur`. Empty: near their first member',
+    'Region in which new rooms are created, as a location hint such as `weur`. By default, a room is created near its first member',
     '',
     `must be one of ${REGIONS.join(', ')}`,
     (given) => (given === '' || isRegion(given) ? given : undefined),
   ),
   ICE_SERVERS: json<readonly IceServer[]>(
-    'JSON: a list of `{ urls, username?, credential? }`. STUN connects most pairs directly; the others use the relay. `[]`: no server',
+    'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Set `[]` for none',
     { default: [{ urls: STUN_URL }], shown: `\`${STUN_URL}\`` },
     'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
     parseNamedIceServers,
   ),
   PATH_CENTS_MAX: text<number>(
-    "links do not choose a path that costs more cents per GB. Below 5: not Cloudflare's TURN. Below 0.1: the relay only while no other path works",
+    "Highest cost of a path that links will choose, in cents per GB. Values below 5 exclude Cloudflare's TURN, and values below 0.1 use the relay only when nothing else works",
     `${PATH_CENTS_MAX}`,
     'must be a number from 0',
     parseCents,
   ),
   EDGES: json<readonly NamedEdge[]>(
-    'JSON: a list of `{ url, region?, weight? }`: other edges that clients can use, in order',
+    'Other edges that clients can fail over to, as a JSON list of `{ url, region?, weight? }`',
     { default: [], shown: 'none' },
     `must be a list of { url, region?, weight? } with urls like https://edge.example and regions of ${REGIONS.join(', ')}`,
     parseEdges,
@@ -104,52 +104,52 @@ const PROTECTION = {
   BUDGET_SCALE,
   // Offices and mobile carriers share an address. A page makes four requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rate(
-    'requests from one address in each isolate, with a burst of ten seconds. 0: no limit',
+    'Rate limit per IP address and isolate, with a burst of ten seconds. 0 disables it',
     100,
   ),
-  RATE_PEER_PER_SECOND: rate('the same for one peer with a pass', 50),
-  RATE_NETWORK_PER_SECOND: rate('the same for one network', 2_000),
+  RATE_PEER_PER_SECOND: rate('Rate limit per authenticated peer and isolate. 0 disables it', 50),
+  RATE_NETWORK_PER_SECOND: rate('Rate limit per network and isolate. 0 disables it', 2_000),
   // At the default rate, requests take about a quarter of a core.
   OVERLOAD_REQUESTS_PER_SECOND: rate(
-    'requests in an isolate at which it is overloaded. Then each address can send only what a page needs to open. 0: never',
+    'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,
   ),
   SOCKETS_PER_ADDRESS_MAX,
   RATE_LIMIT_LOCAL: oneOf(
-    '`on`: all clients without a known address share one limit. `off`: they have none, for development',
+    'Whether to rate limit requests from localhost or without a client address. With `on`, they all share one limit',
     ['off', 'on'],
     'off',
   ),
-  FREE_PASSES_PER_HOUR: integer('passes that one address gets in an hour without a proof of work. 0: none', {
+  FREE_PASSES_PER_HOUR: integer('Passes that one address can get per hour without proof of work', {
     default: FREE_PASSES_PER_HOUR,
     min: 0,
     max: 1_000_000,
   }),
-  PROOF_OF_WORK_BITS: integer('difficulty of the proof of work, in bits', {
+  PROOF_OF_WORK_BITS: integer('Difficulty of the proof of work, in bits', {
     default: PROOF_OF_WORK_BITS,
     min: 0,
     max: PROOF_OF_WORK_BITS_MAX,
   }),
   ORIGINS: text(
-    'origins whose pages can use the edge, with commas between. Empty: all',
+    'Origins of the pages that may use the edge, separated by commas. By default, any page may',
     '',
-    'must be origins like https://app.example, with commas between',
+    'must be origins like https://app.example, separated by commas',
     parseOrigins,
   ),
   EDGE_ORIGINS: text(
-    'origins of the edge itself, with commas between. Empty: those that Cloudflare routes to it over HTTPS, and private addresses',
+    'Origins at which the edge itself is served, separated by commas. By default, any that Cloudflare routes to it over HTTPS, and private addresses',
     '',
-    'must be origins like https://edge.example, with commas between',
+    'must be origins like https://edge.example, separated by commas',
     parseOrigins,
   ),
   COUNTRIES: text(
-    'allowed countries, as two letters with commas between. With `!` before each: denied countries. Empty: all',
+    'Countries to allow, as two-letter codes separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowed('countries, of two capital letters each'),
     (given) => parseAllowed(given, isCountry),
   ),
   ASNS: text(
-    'the same for networks of providers (autonomous systems), as numbers',
+    'Autonomous system numbers to allow, separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowed('numbers of autonomous systems'),
     (given) => parseAllowed(given, isAsn),
@@ -158,26 +158,29 @@ const PROTECTION = {
 
 const VIEW = {
   NETWORK_VIEW: oneOf(
-    'who can see the peers of a network. `admin`: only with `ADMIN_TOKEN`. `open`: everyone',
+    'Who can see the peers and metrics of a network: only holders of `ADMIN_TOKEN` (`admin`), or everyone (`open`)',
     ['admin', 'open'],
     'admin',
   ),
 }
 
 const MEASURING = {
-  IN_FLIGHT_MAX: integer('requests in progress at which an isolate refuses less important ones', {
-    default: IN_FLIGHT_MAX,
-    min: 1,
-    max: 1_000_000,
-  }),
+  IN_FLIGHT_MAX: integer(
+    'Number of concurrent requests at which an isolate refuses those of lower priority',
+    {
+      default: IN_FLIGHT_MAX,
+      min: 1,
+      max: 1_000_000,
+    },
+  ),
   TRACE_SAMPLE: text<number>(
-    'share of requests that are traced and logged, from 0 to 1',
+    'Fraction of requests that are traced and logged, from 0 to 1',
     '0',
     'must be a number from 0 to 1',
     parseShare,
   ),
   TRACE_COLLECTOR: text<string>(
-    'address for spans, such as `https://collector.example/v1/traces`',
+    'OTLP endpoint that receives spans, such as `https://collector.example/v1/traces`',
     '',
     'must be an address like https://collector.example/v1/traces, without a name and password',
     parseCollector,
@@ -185,23 +188,31 @@ const MEASURING = {
 }
 
 const TURN = {
-  TURN_KEY_ID: text<string>('id of a TURN key from Cloudflare', '', 'must be one line of text', (given) =>
-    /^.*$/.test(given) ? given : undefined,
-  ),
-  TURN_API_BASE: text('address of that service', TURN_API_BASE, 'must be an https: address', parseBase),
-  TURN_URLS: text(
-    'TURN servers of your own, with commas between: `turn:turn.example.org:3478,turns:turn.example.org:443?transport=tcp`',
+  TURN_KEY_ID: text<string>(
+    'Id of a key for the Cloudflare TURN service',
     '',
-    'must be turn: or turns: addresses with commas between',
+    'must be one line of text',
+    (given) => (/^.*$/.test(given) ? given : undefined),
+  ),
+  TURN_API_BASE: text(
+    'Base URL of the Cloudflare TURN API',
+    TURN_API_BASE,
+    'must be an https: address',
+    parseBase,
+  ),
+  TURN_URLS: text(
+    'Your own TURN servers, separated by commas, such as `turn:turn.example.org:3478,turns:turn.example.org:443?transport=tcp`',
+    '',
+    'must be turn: or turns: URLs, separated by commas',
     parseTurnUrls,
   ),
   TURN_REGIONS: text(
-    'where those servers are, with commas between: `turn.example.org=weur`. Peers try near servers first',
+    'Regions of the servers in `TURN_URLS`, separated by commas, such as `turn.example.org=weur`. Peers try nearby servers first',
     '',
-    `must be host=region with commas between, and regions of ${REGIONS.join(', ')}`,
+    `must be host=region pairs separated by commas, where each region is one of ${REGIONS.join(', ')}`,
     parseTurnRegions,
   ),
-  TURN_LIFETIME_MS: integer('lifetime of TURN credentials, in ms', {
+  TURN_LIFETIME_MS: integer('Lifetime of TURN credentials, in milliseconds', {
     default: TURN_LIFETIME_MS,
     min: TURN_LIFETIME_MIN_MS,
     max: TURN_LIFETIME_MAX_MS,
@@ -210,23 +221,26 @@ const TURN = {
 
 const SECRETS = {
   PASS_SECRET: secret(
-    'signs passes. At least 32 random bytes in base64url. Without it every request is answered with `misconfigured`',
+    'Key that signs passes: at least 32 random bytes in base64url. Without it, every request fails with `misconfigured`',
     (name, given) => {
       requiredSecret(name, given)
       return given
     },
   ),
-  PASS_SECRET_PREVIOUS: secret('the previous secret, for the hour after a rotation', optionalText),
+  PASS_SECRET_PREVIOUS: secret(
+    'The previous `PASS_SECRET`. Keep it for an hour after a rotation, so that existing passes stay valid',
+    optionalText,
+  ),
   ADMIN_TOKEN: secret(
-    'gives access to administration. At least 32 random bytes in base64url. Without it, administration is off',
+    'Token for the admin routes: at least 32 random bytes in base64url. Without it, those routes are disabled',
     optionalText,
   ),
   TRACE_HEADERS: secret(
-    'headers for `TRACE_COLLECTOR`, as JSON: `{"Authorization":"Bearer …"}`',
+    'Headers to send to `TRACE_COLLECTOR`, as JSON, such as `{"Authorization":"Bearer …"}`',
     parseHeaders,
   ),
-  TURN_KEY_API_TOKEN: secret('the token of `TURN_KEY_ID`', (_, given) => given),
-  TURN_SECRET: secret('the `static-auth-secret` of the servers in `TURN_URLS`', (_, given) => given),
+  TURN_KEY_API_TOKEN: secret('API token that belongs to `TURN_KEY_ID`', (_, given) => given),
+  TURN_SECRET: secret('The `static-auth-secret` of the servers in `TURN_URLS`', (_, given) => given),
 }
 
 /** The settings of the core. Each feature declares its own. */
@@ -252,8 +266,8 @@ const settingsOf = memoized(NAMES, (given: GivenSettings): Settings => readSetti
 let last: { readonly given: GivenSettings; readonly settings: Settings } | undefined
 
 /**
- * Reads the settings again if one of them has changed. Throws RangeError naming a setting that is invalid. A request calls this many times
- * with the same object, which is compared first: comparing all settings takes 3 µs.
+ * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls this many times with the same
+ * environment, so we compare its identity first. Comparing every setting takes 3 µs.
  */
 export function settings(given: GivenSettings): Settings {
   if (last?.given !== given) last = { given, settings: settingsOf(given) }
@@ -262,11 +276,12 @@ export function settings(given: GivenSettings): Settings {
 
 type TurnSettings = Pick<Settings, 'TURN_KEY_ID' | 'TURN_KEY_API_TOKEN' | 'TURN_URLS' | 'TURN_SECRET'>
 
-export const TWO_TURN_SERVICES = 'TURN_KEY_ID and TURN_URLS are both set; one of them makes the credentials'
+export const TWO_TURN_SERVICES =
+  'TURN_KEY_ID and TURN_URLS are both set, but only one TURN provider can be used'
 
 /**
- * Returns a sentence if settings of TURN contradict each other. A secret alone is no mistake: it is set before the deploy that needs it,
- * and deleted after the deploy that no longer does.
+ * Returns an error message if the TURN settings contradict each other. A secret on its own is fine, because operators set it before the
+ * deploy that needs it and delete it after the deploy that stops using it.
  */
 export function turnProblem(settings: TurnSettings): string | undefined {
   const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token, TURN_URLS: urls, TURN_SECRET: secret } = settings

@@ -1,6 +1,6 @@
-// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks WebSockets.
-// The Worker opens the socket by its usual route. So the same checks and limits apply, and the
-// objects do not know of tunnels. docs/decisions/0027-http-tunnels.md says why.
+// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks WebSockets. The Worker opens the socket by its
+// usual route. The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
+// docs/decisions/0027-http-tunnels.md.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -16,7 +16,7 @@ import { Tunnel } from './tunnel.ts'
 /** Subprotocols are a header of the upgrade, and Cloudflare allows 128 KB of headers. */
 const OPEN_BYTES_MAX = 128_000
 const EVENT_STREAM = 'text/event-stream'
-/** Asks proxies to pass each event on at once. */
+/** These headers ask proxies not to buffer the stream. */
 const STREAM_HEADERS = {
   'Content-Type': EVENT_STREAM,
   'Cache-Control': 'no-store, no-transform',
@@ -24,7 +24,7 @@ const STREAM_HEADERS = {
 }
 
 const TunnelledSocket = object({
-  path: described('With its query, as in `v1/rooms/lobby?network=default`', text()),
+  path: described('The path and query of the socket, such as `v1/rooms/lobby?network=default`', text()),
   subprotocols: list(text({ pattern: '^[!-~]+$' })),
 })
 const query = { network: networkName }
@@ -38,7 +38,9 @@ export const tunnelRoutes: Routes = {
     query,
     body: json('The socket to open', TunnelledSocket),
     bytesMax: OPEN_BYTES_MAX,
-    answers: { 200: bytes('The events of the socket. If it is refused, they say why', EVENT_STREAM) },
+    answers: {
+      200: bytes('A stream of the events of the socket, including the reason if it is refused', EVENT_STREAM),
+    },
     errors: { 400: ['malformed'] },
     handler: openTunnel,
   },
@@ -46,9 +48,9 @@ export const tunnelRoutes: Routes = {
     summary: 'Send events into a tunnel',
     access: 'public',
     query,
-    headers: { Authorization: described('`Bearer`, and the key from the first event', text()) },
-    body: bytes('One event in each line. A line may continue in the next request', 'text/plain'),
-    answers: { 204: { description: 'The tunnel has them' } },
+    headers: { Authorization: described('`Bearer`, followed by the key from the first event', text()) },
+    body: bytes('One event per line. A line may continue in the next request', 'text/plain'),
+    answers: { 204: { description: 'The events were passed to the tunnel' } },
     errors: { 410: ['tunnel-closed'], 413: ['too-large'] },
     handler: postEvents,
   },

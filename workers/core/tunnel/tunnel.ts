@@ -1,4 +1,5 @@
-// One open tunnel. It is the client of a socket, and exchanges the socket's events with the real client.
+// One open HTTP tunnel. The Worker holds the client end of a WebSocket to a Durable Object. Messages from the object are streamed to the
+// real client as server-sent events, and the client's POST requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -14,12 +15,12 @@ import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire
 const TUNNEL_HEARTBEAT_MS = 3_000
 
 const NORMAL = 1000
-/** A comment, which clients ignore. */
+/** A server-sent comment, which clients ignore. */
 const HEARTBEAT = ':\n\n'
 /** Clients reconnect after this code, as after a broken socket. */
 const BROKEN = { code: 1006, reason: '' }
 
-/** The characters that each tunnel of this isolate holds, in the order in which they began to hold any. */
+/** How many characters each of this isolate's tunnels has buffered, ordered by when it started buffering. */
 const bufferedByTunnel = new Map<Tunnel, number>()
 let bufferedTotal = 0
 
@@ -37,7 +38,7 @@ export class Tunnel {
   #wakeReader = () => {}
   #state: 'open' | 'evicted' | 'closed' = 'open'
 
-  /** A refused socket has no inbox. It only says why it closes. */
+  /** A refused socket has no inbox, because its tunnel only delivers the reason for the refusal. */
   constructor(socket: WebSocket, inbox?: { readonly socket: WebSocket; readonly key: string }) {
     this.#socket = socket
     if (inbox !== undefined) this.#listen(inbox.socket, inbox.key)
@@ -66,7 +67,7 @@ export class Tunnel {
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event))
         return this.#close(BROKEN, event !== undefined && 'code' in event && event.code === NORMAL)
-      // The platform answers pings, so no rate limit of an object sees them.
+      // The platform answers pings itself, bypassing the object's rate limits, so we forward at most one per request.
       if (event.message === KEEP_ALIVE_PING && hasPinged) continue
       hasPinged ||= event.message === KEEP_ALIVE_PING
       try {
@@ -101,7 +102,7 @@ export class Tunnel {
       clearTimeout(timer)
     }
     if (this.#isIdle) return controller.enqueue(utf8(HEARTBEAT))
-    // One event at a time: the runtime holds what it has read, and that is not counted.
+    // We hand over one event at a time, because data that the runtime has already pulled is no longer counted.
     const text = this.#unread.shift()
     if (text === undefined) {
       this.#close(BROKEN)
@@ -123,7 +124,7 @@ export class Tunnel {
       if (socket?.readyState === WebSocket.OPEN) socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
   }
 
-  /** If the isolate holds too much, evicts the tunnels that have been behind for the longest time. */
+  /** Updates the buffer accounting. If the isolate has buffered too much, evicts the tunnels that have been behind the longest. */
   #account(): void {
     const held = this.#unreadLength + this.#posted.held
     bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
@@ -137,7 +138,10 @@ export class Tunnel {
     this.#close(BROKEN)
   }
 
-  /** Only frees memory, because a request may not use the sockets of another one. The next event closes them. */
+  /**
+   * Frees the buffers but leaves the sockets open, because one request may not touch another's sockets. The tunnel's next event closes
+   * them.
+   */
   #evict(): void {
     this.#state = 'evicted'
     this.#unread = []

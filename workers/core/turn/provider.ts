@@ -1,4 +1,4 @@
-// Chooses the source of TURN credentials by the settings: Cloudflare's service, your own coturn, or none.
+// Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service or the operator's own coturn servers.
 
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
@@ -35,15 +35,15 @@ export function rankTurnServers(
     .slice(0, TURN_SERVERS_NAMED)
 }
 
-/** The host identifies a server, as in `turns:host:443?transport=tcp`. */
+/** Extracts the host from a URL such as `turns:host:443?transport=tcp`. URLs with the same host count as one server. */
 function hostOf(url: string): string {
   return /^turns?:(\[[^\]]*\]|[^:?]*)/i.exec(url)?.[1]?.toLowerCase() ?? url
 }
 
 // Gets credentials from Cloudflare's TURN service with the deployment's key: POST turn/keys/:id/credentials/generate-ice-servers
-// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). Peers learn no details of failures.
+// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). The details of a failure are not passed on to peers.
 
-/** `turn-refused`: the service refused. `turn-unavailable`: it did not answer, or is overloaded. */
+/** `turn-refused` means that the service rejected our request, and `turn-unavailable` that it is unreachable or overloaded. */
 export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 
 export async function cloudflareServers(
@@ -58,7 +58,7 @@ export async function cloudflareServers(
       method: 'POST',
       headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
       body: JSON.stringify({ ttl: Math.floor(lifetimeMs / 1_000) }),
-      // No redirects, because they would get the token.
+      // Following a redirect would leak the API token.
       redirect: 'manual',
       signal: AbortSignal.timeout(TURN_UPSTREAM_MS),
     })
@@ -81,7 +81,7 @@ function iceServersOf(text: string): unknown {
   }
 }
 
-/** Browsers never use port 53, but wait for it. */
+/** Removes URLs on port 53. Browsers block that port, but still wait for it to time out. */
 function withoutBlocked(server: IceServer): IceServer {
   const { urls } = server
   const list = typeof urls === 'string' ? [urls] : urls
@@ -94,7 +94,7 @@ function withoutBlocked(server: IceServer): IceServer {
 const LABEL = 'waypost/1 turn label' // makes labels in the log of a TURN server useless elsewhere
 const LABEL_BYTES = 8
 
-/** `subject`: the peer's id. The TURN server does not learn it. */
+/** Returns an ICE server entry for the peer `subject`. The TURN server does not learn the peer's id. */
 export async function coturnServer(
   urls: readonly string[],
   secret: string,
@@ -131,9 +131,7 @@ export async function hmac(
   return new Uint8Array(await crypto.subtle.sign(algorithm, key, bytes as Uint8Array<ArrayBuffer>))
 }
 
-// The part of the ICE servers that callers without a pass may see. GET /v1/turn has the rest.
-
-/** Removes TURN addresses and all credentials. One entry may have addresses of both kinds. */
+/** Returns only the STUN URLs, which callers without a pass may see. One entry can mix STUN and TURN URLs. */
 export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
   return servers.flatMap(({ urls }) => {
     const stun = [urls].flat().filter(isStunUrl)

@@ -1,8 +1,8 @@
-// Circuit breakers for one class of Durable Objects: one for the class, and one for each object
-// that failed lately. Memory is bounded, because healthy objects need no breaker of their own.
+// The circuit breakers for one class of Durable Objects: one for the whole class, and one for each object that failed recently. Healthy
+// objects need no breaker, which keeps memory bounded.
 //
-// An object whose own breaker has opened no longer counts against the class. So one bad object does
-// not stop calls to the others. If many objects fail at once, the class opens.
+// Once an object's own breaker has opened, its failures stop counting against the class, so one bad object cannot block calls to the
+// others. The class breaker opens only when many objects fail at once.
 
 import type { Random } from '../../base/machine-interface.ts'
 import {
@@ -16,12 +16,12 @@ import {
   type Health,
 } from './circuit-breaker.ts'
 
-/** Objects with a breaker of their own, for each class and isolate. Each takes about 1 KiB. Above: the oldest breaker is deleted. */
+/** How many objects per class and isolate can have their own breaker, at about 1 KiB each. The oldest breaker is evicted first. */
 const FAILING_OBJECTS_MAX = 512
 
 const CLASS_CONFIG = { ...BREAKER, callsMin: CLASS_CALLS_MIN }
 
-/** A call in progress, for `record`. */
+/** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface ObjectCall {
   readonly name: string
   readonly ofClass: BreakerCall
@@ -30,14 +30,14 @@ export interface ObjectCall {
 
 export type ObjectVerdict =
   | { readonly pass: true; readonly call: ObjectCall }
-  /** `by`: which breaker refused the call. */
+  /** `by` names the breaker that refused the call. */
   | { readonly pass: false; readonly retryAfterMs: number; readonly by: 'object' | 'class' }
 
 export class BreakerTable {
   readonly #random: Random | undefined
   readonly #objectsMax: number
   readonly #classBreaker: CircuitBreaker
-  /** Objects that failed lately, the oldest first. */
+  /** The breakers of objects that failed recently, oldest first. */
   readonly #objects = new Map<string, CircuitBreaker>()
 
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
@@ -80,7 +80,7 @@ export class BreakerTable {
     return this.#classBreaker.counts(nowMs)
   }
 
-  /** Counts objects that failed lately, by the state of their breakers. */
+  /** Counts the objects that failed recently, grouped by the state of their breakers. */
   objects(): Readonly<Record<BreakerState, number>> {
     const counts = { closed: 0, 'half-open': 0, open: 0 }
     for (const { state } of this.#objects.values()) counts[state]++

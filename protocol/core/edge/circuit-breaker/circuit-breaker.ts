@@ -8,33 +8,29 @@
 
 import type { Random } from '../../base/machine-interface.ts'
 
-// Limits of circuit breakers and load shedding.
-
-/** Callers give up after this time. A mailbox that reads from a cold disk needs one or two seconds. */
+/** The timeout for calls to Durable Objects. A mailbox that reads from a cold disk needs one or two seconds. */
 export const CALL_TIMEOUT_MS = 10_000
 
-/** The same for a class. One bad object makes at most a quarter of these calls before its own breaker opens. */
+/** A class's breaker opens only after this many calls. One bad object makes at most a quarter of them before its own breaker opens. */
 export const CLASS_CALLS_MIN = 20
-/** How long a breaker stays open at first. An object that moved answers again by then. */
+/** How long a breaker stays open the first time. An object that was moved is reachable again by then. */
 export const BREAKER_OPEN_MS = 1_000
 
-/** Slices of that period, which expire one by one. */
+/** The window of recent calls is divided into this many slices, which expire one at a time. */
 const BREAKER_SLICES = 10
-/** The breaker of an object needs at least this many calls. Fewer can be chance, or a deploy that moved the object. */
+/** An object's breaker opens only after this many calls. Fewer failures could be chance, or a deploy that moved the object. */
 export const OBJECT_CALLS_MIN = 5
-/** Healthy: at least this share of the calls succeeds, and is prompt. */
+/** A dependency is healthy if at least this share of calls succeeds quickly. */
 const HEALTHY_SHARE = 0.95
-/** Degraded: at least this share succeeds. Below: unhealthy. */
+/** A dependency is unhealthy if less than this share of calls succeeds. */
 const DEGRADED_SHARE = 0.8
-
-// Counts recent calls by result. Time is divided into slices, and the oldest slice expires as a whole.
 
 export interface CallCounts {
   readonly calls: number
   readonly failed: number
-  /** Calls that failed or were slow. They open a breaker. */
+  /** Calls that failed or were slow. Too many of these open the breaker. */
   readonly bad: number
-  /** Calls that failed or were not prompt. */
+  /** Calls that failed or took longer than `fastMs`. They lower the reported health. */
   readonly late: number
 }
 
@@ -46,7 +42,7 @@ class CallWindow {
   readonly #sliceMs: number
   readonly #slices: Counts[] = Array.from({ length: BREAKER_SLICES }, none)
   #sum = none()
-  /** The number of the newest slice since 1970. */
+  /** The index of the newest slice, counted from the Unix epoch. */
   #newest = 0
 
   constructor(windowMs: number) {
@@ -76,7 +72,7 @@ class CallWindow {
     this.#sum = none()
   }
 
-  /** Does nothing if the clock went back. */
+  /** Drops the slices that have left the window. Does nothing if the clock went backwards. */
   #expire(nowMs: number): void {
     const newest = Math.floor(nowMs / this.#sliceMs)
     if (newest - this.#newest >= BREAKER_SLICES) {
@@ -104,18 +100,18 @@ export interface BreakerConfig {
   readonly windowMs: number
   /** The breaker opens only if the window has at least this many calls. */
   readonly callsMin: number
-  /** The share of bad calls that opens it. */
+  /** The share of bad calls at which the breaker opens. */
   readonly badShare: number
   /** A call that took this long is bad, even if it succeeded. */
   readonly slowMs: number
-  /** A call that took less is prompt. */
+  /** Calls that take longer than this count as late. */
   readonly fastMs: number
-  /** How long it stays open at first, and at most. */
+  /** How long the breaker stays open the first time. Each failed probe doubles this, up to `openMaxMs`. */
   readonly openMs: number
   readonly openMaxMs: number
-  /** Number of good probes in a row that close it. */
+  /** How many consecutive successful probes close the breaker. */
   readonly successes: number
-  /** A probe without a result has failed after this time. */
+  /** A probe that has no result after this long counts as failed. */
   readonly probeMs: number
 }
 
@@ -134,7 +130,7 @@ export const BREAKER: BreakerConfig = {
   probeMs: CALL_TIMEOUT_MS,
 }
 
-/** A call in progress, for `record`. */
+/** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
   readonly beganAtMs: number
   readonly epoch: number
@@ -144,9 +140,7 @@ export type BreakerVerdict =
   | { readonly pass: true; readonly call: BreakerCall }
   | { readonly pass: false; readonly retryAfterMs: number }
 
-/**
- * `inconclusive`: the result says nothing about the dependency, for example because the caller gave up.
- */
+/** `inconclusive` means that the result says nothing about the dependency, for example because the caller gave up. */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 export class CircuitBreaker {
@@ -156,12 +150,12 @@ export class CircuitBreaker {
   #state: BreakerState = 'closed'
   #epoch = 0
   #openUntilMs = 0
-  /** How often it opened since it was last closed. */
+  /** How many times the breaker has opened since it was last closed. */
   #openings = 0
   #probe: BreakerCall | undefined
   #successes = 0
 
-  /** `random` spreads the probes of several clients over time. */
+  /** `random` adds jitter, so that different isolates do not all probe at the same moment. */
   constructor(config: BreakerConfig = BREAKER, random: Random = () => 0.5) {
     this.#config = config
     this.#random = random
@@ -177,7 +171,7 @@ export class CircuitBreaker {
     if (this.#state === 'open') {
       if (nowMs < this.#openUntilMs)
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
-      // Calls from before it opened must not open it again.
+      // Failures from before the breaker opened must not reopen it.
       this.#window.clear()
       this.#enter('half-open')
     }
@@ -201,7 +195,7 @@ export class CircuitBreaker {
     else if (++this.#successes >= this.#config.successes) this.#close()
   }
 
-  /** Reports a call that was made without `tryCall`. It counts only while the breaker is closed. */
+  /** Records a call that did not go through `tryCall`. Such a call counts only while the breaker is closed. */
   recordUntracked(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
     this.record({ beganAtMs, epoch: this.#epoch }, outcome, nowMs)
   }

@@ -4,11 +4,11 @@ import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
 export interface SocketLimits {
-  /** Open sockets of one object. Above: `edge-busy`. */
+  /** The maximum number of open sockets in one object. Further sockets are refused with `edge-busy`. */
   readonly socketsMax: number
-  /** In characters or bytes. Above: `too-large`. */
+  /** The maximum length of a frame, in characters or bytes. Longer frames are `too-large`. */
   readonly frameLengthMax: number
-  /** What one socket may send. Above: `rate-limited`. */
+  /** How fast one socket may send before it is `rate-limited`. */
   readonly frames: Rate
   readonly bytes: Rate
   /**
@@ -16,7 +16,7 @@ export interface SocketLimits {
    * themselves, so an attacker could otherwise get them closed. `FLOOD` still closes a socket.
    */
   readonly dropsExcess: boolean
-  /** Unread bytes of all sockets. Above: every socket counts as a slow reader. */
+  /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
   readonly objectUnreadMax: number
   /** A socket that sends neither a frame nor a ping for this time, or up to a fifth less, is closed as `vanished`. */
   readonly silenceMs: number
@@ -37,9 +37,12 @@ export const SIGNALING_LIMITS: SocketLimits = {
   silenceMs: 90_000,
 }
 
-/** Closes a socket whose excess is dropped. The rate is for all sockets of an address. A frame costs one token, and one for each KiB. */
+/**
+ * The limits at which a socket is closed even if `dropsExcess` is set. The rate covers all sockets of an address. A frame costs one token,
+ * plus one per KiB.
+ */
 export const FLOOD = { frameLengthMax: MIB, rate: { perSecond: 2_000, burst: 30_000 } } as const
-/** Copies that the frames of one address may cause, by sockets that subscribe to them. Each 4 KiB count again. Above: dropped. */
+/** Limits the fan-out that one address can cause. Each copy of a frame costs one token per 4 KiB, and frames over the limit are dropped. */
 export const COPIES_RATE: Rate = { perSecond: 3_000, burst: 30_000 }
-/** Clients repeat an id from an offer in their answer. So a frame with a longer id is dropped. */
+/** Clients echo an offer's id in their answer, so offers with a longer id are dropped. */
 export const ECHOED_ID_LENGTH_MAX = 128

@@ -1,10 +1,11 @@
-// Token buckets by name, such as one for each address. The table has a maximum size, so a flood with many names cannot fill the memory.
+// A table of token buckets keyed by name, such as one for each IP address. Its size is bounded, so a flood from many addresses cannot
+// exhaust memory.
 
 import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
 export class BucketTable {
   readonly #sizeMax: number
-  /** The least recently used first. */
+  /** Ordered from least to most recently used. */
   readonly #paidUntilMs = new Map<string, number>()
 
   constructor(sizeMax: number) {
@@ -15,7 +16,7 @@ export class BucketTable {
     return this.#paidUntilMs.size
   }
 
-  /** `share`: only this part of the burst can be used. Urgent requests can use the rest. */
+  /** Takes `cost` tokens. `share` limits the caller to a fraction of the burst, which leaves the rest for more urgent requests. */
   take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
     const taken = take(this.#paidUntilMs.get(name) ?? FULL, { perSecond, burst: burst * share }, cost, nowMs)
     if (!taken.ok) return taken
@@ -31,19 +32,19 @@ export class BucketTable {
     return taken.ok ? 0 : taken.retryAfterMs
   }
 
-  /** Returns which part of the burst is spent, from 0 to 1. */
+  /** Returns the fraction of the burst that has been used, from 0 to 1. */
   used(name: string, { perSecond, burst }: Rate, nowMs: number): number {
     const owedMs = (this.#paidUntilMs.get(name) ?? FULL) - nowMs
     return Math.min(1, Math.max(0, (owedMs / 1_000) * (perSecond / burst)))
   }
 
-  /** Returns when a token is available, without taking it. 0: now. */
+  /** Returns the milliseconds until a token is available, without taking one. */
   waitMs(name: string, rate: Rate, nowMs: number): number {
     const taken = take(this.#paidUntilMs.get(name) ?? FULL, rate, 1, nowMs)
     return taken.ok ? 0 : taken.retryAfterMs
   }
 
-  /** Deletes full buckets, because a new one is full, too. If no bucket is full, deletes the least recently used. */
+  /** Evicts full buckets, which are indistinguishable from new ones. If that is not enough, evicts the least recently used bucket. */
   #makeRoom(nowMs: number): void {
     for (const [name, paidUntilMs] of this.#paidUntilMs)
       if (paidUntilMs <= nowMs) this.#paidUntilMs.delete(name)

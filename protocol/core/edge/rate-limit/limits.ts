@@ -1,13 +1,13 @@
-// Limits of requests at the Worker that deployments cannot change.
+// Request limits that the Worker and Durable Objects share.
 
 import { KIB } from '../../base/units.ts'
 import { integer } from '../settings/setting-types.ts'
 
-/** Open sockets from one address in one room or mailbox. Also the number of new ones at once, and in a minute. Above: `edge-busy`. */
+/** The default for `SOCKETS_PER_ADDRESS_MAX`. */
 export const ADDRESS_CONNECTIONS_MAX = 100
 
 export const SOCKETS_PER_ADDRESS_MAX = integer(
-  'open sockets from one address in one room or mailbox, and new ones in a minute. Above: `edge-busy`. 0: no limit',
+  'Open sockets per IP address in one room or mailbox, and also new sockets per minute. Further ones get `edge-busy`. 0 disables the limit',
   { default: ADDRESS_CONNECTIONS_MAX, min: 0, max: 1_000_000 },
 )
 
@@ -15,27 +15,26 @@ export interface ProtectionSettings {
   readonly SOCKETS_PER_ADDRESS_MAX?: string | number
 }
 
-/** Returns 0 if there is no limit. Throws RangeError naming the setting if it is invalid. */
+/** Returns the limit on sockets per address, or 0 if there is none. Throws a RangeError if the setting is invalid. */
 export function connectionsMax(settings: ProtectionSettings): number {
   return SOCKETS_PER_ADDRESS_MAX.read('SOCKETS_PER_ADDRESS_MAX', settings.SOCKETS_PER_ADDRESS_MAX)
 }
 
-/** Returns the extra bits for a bucket that is `used` from 0 to 1: none up to a quarter, then one for each eighth. */
+/**
+ * Returns the extra proof-of-work bits for a caller that has used this fraction of its burst: none up to a quarter, then one per eighth.
+ */
 export function extraWorkBits(used: number): number {
   return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, Math.ceil((used - 0.25) * 8 - 1e-9)))
 }
 
-/**
- * Buckets that an isolate keeps for addresses, for peers and for networks: 3 × 16,384 × 100 bytes. Above: full buckets are deleted, then
- * the least recently used.
- */
+/** The size of each of an isolate's bucket tables. A bucket takes about 100 bytes. */
 export const RATE_BUCKETS_MAX = 16_384
 
-/** Refused requests of one peer before it is reported as `flooding`: at once, and per second. */
+/** A peer is reported as `flooding` after this many refused requests in a burst. */
 export const REQUEST_REFUSALS_BURST = 500
 
-/** Extra bits of proof of work for an address that sends many requests: at most 16 times the work. */
+/** The most extra proof-of-work bits that a busy address is asked for, which is 16 times the work. */
 export const EXTRA_WORK_BITS_MAX = 4
 
-/** The largest body that a route accepts: a message to a mailbox. Above: `too-large`, and the body is not read. */
+/** The default limit on request bodies, large enough for a mailbox message. Larger bodies are refused without being read. */
 export const REQUEST_BYTES_MAX = 257 * KIB

@@ -1,17 +1,14 @@
-// Parses settings that are lists: countries, networks and origins that are allowed or denied, and edges that clients may use.
+// Parsers for list settings: the countries, autonomous systems and origins that are allowed or denied, and the edges that clients may use.
 
 import { isRegion, type Region } from '../regions.ts'
 
-/**
- * `any`: the list is empty. `only`: an allow-list. `except`: a deny-list, in which each name begins
- * with `!`.
- */
+/** An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list that allows everything (`any`). */
 export interface Allowed {
   readonly kind: 'any' | 'only' | 'except'
   readonly names: ReadonlySet<string>
 }
 
-/** Parses `DE,FR` or `!DE,!FR`. Returns undefined for a mixture of both, and for invalid names. */
+/** Parses `DE,FR` or `!DE,!FR`. Returns undefined if the two forms are mixed or a name is invalid. */
 export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
   const words = listOf(text)
   const denied = words.filter((word) => word.startsWith('!'))
@@ -32,7 +29,7 @@ export function isAllowed({ kind, names }: Allowed, name: string | undefined): b
 export const isCountry = (name: string) => /^[A-Z][A-Z0-9]$/.test(name)
 export const isAsn = (name: string) => /^[1-9]\d{0,9}$/.test(name)
 
-/** An origin as browsers write it: scheme and host, with a port unless it is the default. */
+/** Accepts an origin in the form that browsers send: a scheme and a host, plus a port unless it is the default. */
 export function isOrigin(text: string): boolean {
   const form = /^(https?):\/\/(?:[a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(?::([1-9]\d{0,4}))?$/
   const [, scheme, port] = form.exec(text) ?? []
@@ -40,7 +37,7 @@ export function isOrigin(text: string): boolean {
   return Number(port) <= 65_535 && port !== (scheme === 'https' ? '443' : '80')
 }
 
-/** Returns undefined if a word is not an origin. */
+/** Parses a comma-separated list of origins. Returns undefined if any entry is invalid. */
 export function parseOrigins(text: string): ReadonlySet<string> | undefined {
   const origins = listOf(text)
   return origins.every(isOrigin) ? new Set(origins) : undefined
