@@ -6,7 +6,7 @@ import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { KEPT_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
@@ -64,13 +64,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /** Answers POST /v1/documents/sync. Resolves to false if a `read` with this payload would bring nothing. */
-  async hasNews(payload: Uint8Array, isOpenEdge: boolean): Promise<boolean> {
+  async hasNews(payload: Uint8Array, isOpenEdge: boolean, payer?: Payer): Promise<boolean> {
     const request = parseRead(payload)
     const slot = await this.#server.slotOf(request.accessKey)
     if (typeof slot !== 'object') return slot === undefined
     const { log } = this.#server
     this.#isOpenEdge = isOpenEdge
-    if (slot.invitation === undefined) this.#postponeExpiry()
+    if (slot.invitation === undefined) this.#noteUse(payer)
     return request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
   }
 
@@ -122,11 +122,19 @@ export class DocumentLog extends SocketObject<LogSettings> {
       ),
       nowMs: () => Date.now(),
       random: Math.random,
-      used: () => {
+      used: ({ payer }) => {
         markStored(this.ctx.storage)
-        this.#postponeExpiry()
+        this.#noteUse(payer?.())
       },
     })
+  }
+
+  /** A later expiry costs a row, or an address could keep ever more documents alive for nothing. The first was paid with the document. */
+  #noteUse(payer: Payer): void {
+    const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
+    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) return this.#postponeExpiry()
+    const paid = this.#budget.tryToPay(payer, { rows: 1, bytes: 0, keptDays: KEPT_DAYS_MAX })
+    this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
   /** The expiry is a little late, so that it is written about once in two days and not with each entry. */
@@ -160,6 +168,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const payer = () => this.sockets.tagsOf(socket).payer
     const client: LogClient = {
       record,
+      payer,
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount) => this.#budget.pay(payer(), { ...amount, keptDays: KEPT_DAYS_MAX }),

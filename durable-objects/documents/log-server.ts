@@ -3,6 +3,7 @@
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -51,6 +52,7 @@ export interface LogClient {
   close(refusal: RefusalCode): void
   /** Pays for a write from the client's storage budget, or rejects. */
   pay?(amount: Amount): Promise<void>
+  payer?(): Payer
   /** Tells the storage budget that a checkpoint has replaced this many bytes. */
   release?(bytes: number): void
 }
@@ -63,7 +65,7 @@ export interface LogServerOptions {
   nowMs(): number
   random(): number
   /** Called when a member uses the document. */
-  used(): void
+  used(client: LogClient): void
 }
 
 /** Room for the nonce, the tag and the MAC. */
@@ -163,7 +165,7 @@ export class LogServer {
       this.#broadcast(documentFrame('joined', present.length - 1))
     }
     client.save()
-    if (isMember) this.#options.used()
+    if (isMember) this.#options.used(client)
   }
 
   /** The roster comes first. An invitation gets nothing else, so its holder must join to read. */
@@ -217,7 +219,7 @@ export class LogServer {
     const news = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
     log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [])
     for (const other of this.clients) if (other.record.isCurrent) other.send(news)
-    this.#options.used()
+    this.#options.used(client)
     return 'ok'
   }
 
@@ -257,7 +259,7 @@ export class LogServer {
       else other.save()
     }
     this.#announceChange()
-    this.#options.used()
+    this.#options.used(client)
     return 'ok'
   }
 

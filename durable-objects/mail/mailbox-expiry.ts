@@ -1,5 +1,7 @@
 // Decides when a mailbox is abandoned, so that its storage and its metrics can be deleted.
 
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { ownerCost } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS, MAILBOX_VISIT_PRECISION_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
 import type { Alarm } from '../core/alarm.ts'
@@ -25,8 +27,18 @@ export class MailboxExpiry {
     this.#reporter = reporter
   }
 
-  /** Notes a visit of the owner. Returns the time from which the mailbox counts as abandoned. */
-  postpone(): number {
+  /**
+   * Notes a visit of the owner. A later expiry must be paid for, or an address could keep ever more mailboxes alive for nothing. The
+   * first was paid with the mailbox.
+   */
+  noteVisit(budget: Budget, payer: Payer): void {
+    const storedMs = this.#ctx.storage.kv.get<number>(KEY) ?? Number.POSITIVE_INFINITY
+    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return void this.#postpone()
+    this.#ctx.waitUntil(budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()))
+  }
+
+  /** Returns the time from which the mailbox counts as abandoned. */
+  #postpone(): number {
     const { kv } = this.#ctx.storage
     const storedMs = kv.get<number>(KEY) ?? 0
     if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return storedMs
@@ -38,7 +50,7 @@ export class MailboxExpiry {
 
   /** Calls `erase` if the mailbox is abandoned, or sets the next alarm. The mailbox must be empty. */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
-    const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(KEY)) ?? this.postpone()
+    const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(KEY)) ?? this.#postpone()
     if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
     // No put may be confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {

@@ -112,7 +112,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: 3 * KEEP_ALIVE_MS,
-      onClose: () => this.#ownerLeft(),
+      onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),
     })
     this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
     this.#renewal = new PassRenewal(env)
@@ -221,8 +221,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return { outcome, id: proven.id }
   }
 
-  page(cursor: Uint8Array | undefined, limit: number): Page | undefined {
-    if (this.#owner.opened) this.#expiry.postpone()
+  page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
+    if (this.#owner.opened) this.#expiry.noteVisit(this.#budget, payer)
     const page = this.#machine.page(cursor, limit, Date.now())
     this.#reportChanges()
     return page
@@ -313,9 +313,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** The close event of an older socket may arrive after the owner has come back, if the object slept in between. */
-  #ownerLeft(): void {
+  #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) return
-    this.#expiry.postpone()
+    this.#expiry.noteVisit(this.#budget, payer)
     if (this.#made !== undefined) this.#receive({ kind: 'ownerGone' })
   }
 
@@ -384,7 +384,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         this.#payingToOpen = undefined
       })
     }
-    this.#expiry.postpone()
+    this.#expiry.noteVisit(this.#budget, payer)
     if (this.#owner.opened) return
     this.#owner.open()
     this.#reporter.changed(undefined)

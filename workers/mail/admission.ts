@@ -33,6 +33,7 @@ export interface MailboxStub extends LeaseStub {
   page(
     cursor: Uint8Array | undefined,
     limit: number,
+    payer: Payer,
   ): Promise<
     | {
         readonly envelopes: readonly Pick<StoredEnvelope, 'id' | 'priority' | 'hour' | 'envelope'>[]

@@ -170,7 +170,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const page = await stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit)
+  const page = await stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit, await payerOf(c))
   if (page === undefined)
     return refuse(
       c,

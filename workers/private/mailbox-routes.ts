@@ -119,6 +119,7 @@ async function visitMailbox(c: EdgeContext): Promise<Response> {
   const page = await mailbox.page(
     visit.cursor === undefined ? undefined : decoded(visit.cursor),
     MAILBOX_PAGE_ENVELOPES_MAX,
+    await payerOf(c),
   )
   if (page === undefined)
     return refuse(c, 400, 'malformed', 'invalid cursor; use that of the last answer, or none')
