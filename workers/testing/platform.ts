@@ -231,7 +231,11 @@ export class Platform implements Controls, Housekeeping {
   }
 }
 
-const isIdle = ({ version, isBusy }: ObjectRecord) => version !== undefined && !isBusy
+/** A call that is on its way could start a timer during the eviction, which would then wait for that timer. */
+function isIdle(object: ObjectRecord): boolean {
+  const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
+  return object.version !== undefined && !object.isBusy && !isCalled
+}
 
 /** Waits until no call to an object is in progress. */
 async function settle(): Promise<void> {
