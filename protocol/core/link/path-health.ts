@@ -99,6 +99,7 @@ export class PathHealth {
   }
 
   opened(nowMs: number): void {
+    this.#choice.opened()
     this.#state = { kind: 'silent' }
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#heardAtMs = nowMs

@@ -43,7 +43,7 @@ export class PathChoice {
   #comparison: Comparison | undefined
   #token = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
-  /** Comparisons since both paths began to work. */
+  /** Comparisons since the direct path opened. A path that was only silent for a while is not compared as a new one. */
   #comparisons = 0
   #wins = 0
   #last: PerPath | undefined
@@ -66,6 +66,10 @@ export class PathChoice {
 
   get wakeAtMs(): number {
     return Math.min(this.#relaySilentAtMs(), this.#dueAtMs())
+  }
+
+  opened(): void {
+    this.#comparisons = 0
   }
 
   /** Counts data of the application, in either direction. */
@@ -107,7 +111,6 @@ export class PathChoice {
     if (!canRelay) this.#moveTo('webrtc')
     this.#directMs = canRelay ? directMs : undefined
     if (this.#directMs === undefined) {
-      this.#comparisons = 0
       this.#wins = 0
       this.#comparison = undefined
     }
