@@ -2,17 +2,27 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS, SYNC_DOCUMENTS_MAX, SYNC_RATE } from '../../protocol/documents/limits.ts'
+import {
+  DOCUMENT_HEADERS,
+  READ_SUBPROTOCOL_PREFIX,
+  SYNC_ITEM_BYTES,
+} from '../../protocol/documents/frames.ts'
+import {
+  DOCUMENT_BYTES_MAX,
+  DOCUMENT_CHECKPOINT_ENTRIES,
+  DOCUMENT_IDLE_MS,
+  SYNC_DOCUMENTS_MAX,
+  SYNC_RATE,
+} from '../../protocol/documents/limits.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import { base64urlOf, bytes, described, flag, json, list, networkName } from '../core/schema.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 
 interface LogStub extends RoomStub {
   hasNews(read: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
