@@ -10,10 +10,14 @@ import { framesOf } from '../protocol/core/wire/batch.ts'
 import { WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { ACCESS } from '../protocol/mail/crypto/labels.ts'
 import { dayOf } from '../protocol/mail/crypto/put-proof.ts'
-import { MAIL_FRAME } from '../protocol/mail/frame-types.ts'
-import { encodeMail, encodePutRequest, type PutRequest } from '../protocol/mail/frames.ts'
+import {
+  encodeMail,
+  encodePutRequest,
+  MAIL_FRAME,
+  mailSubprotocols,
+  type PutRequest,
+} from '../protocol/mail/frames.ts'
 import { MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from '../protocol/mail/mailbox/limits.ts'
-import { mailSubprotocols } from '../protocol/mail/mailbox/upgrade-headers.ts'
 import { type MailOwner, newEnvelope, newOwner } from '../test/mail/participants.ts'
 import { passFor } from '../test/support/passes.ts'
 import { Http } from './http.ts'
@@ -80,13 +84,13 @@ class OurMailbox implements LoadedMailbox {
    * Returns a message as a contact of the owner sends it. Its MAC comes from Node's synchronous hash, because
    * thousands are made at once.
    */
-  #request(letter: Uint8Array): PutRequest {
+  #request(bytes: Uint8Array): PutRequest {
     const { id, accessKey } = this.#owner
     const day = dayOf(Date.now())
-    const hash = createHash('sha256').update(letter).digest()
+    const hash = createHash('sha256').update(bytes).digest()
     const said = concat([ACCESS, id, new Writer(4).u32(day).done(), hash])
     const mac = new Uint8Array(createHmac('sha256', accessKey).update(said).digest().subarray(0, 16))
-    return { priority: 'critical', ttlS: TTL_S, proof: { kind: 'access', day, mac }, envelope: letter }
+    return { priority: 'critical', ttlS: TTL_S, proof: { kind: 'access', day, mac }, envelope: bytes }
   }
 
   async drain(count: number): Promise<void> {
@@ -97,7 +101,7 @@ class OurMailbox implements LoadedMailbox {
     await new Promise<void>((resolve, reject) => {
       let read = 0
       let ids: Uint8Array[] = []
-      socket.onClose = () => reject(new Error('closed before all letters had come'))
+      socket.onClose = () => reject(new Error('closed before all envelopes had come'))
       socket.onMessage = (message) => {
         for (const frame of framesOf(message)) {
           if (frame[0] === MAIL_FRAME.envelope) {
@@ -138,8 +142,8 @@ class BareMailbox implements LoadedMailbox {
 
   puts(count: number): Put[] {
     return Array.from({ length: count }, () => {
-      const letter = envelope()
-      return async () => void (await this.#http.ask('POST', this.#path, {}, letter))
+      const bytes = envelope()
+      return async () => void (await this.#http.ask('POST', this.#path, {}, bytes))
     })
   }
 
@@ -148,7 +152,7 @@ class BareMailbox implements LoadedMailbox {
     for (let taken = 0; taken < count; taken += BATCH) {
       const { headers, body } = await this.#http.ask('GET', this.#path, { limit: String(BATCH) })
       if (body.length !== ENVELOPE_BYTES * Math.min(BATCH, count - taken))
-        throw new Error('letters are missing')
+        throw new Error('envelopes are missing')
       await this.#http.ask('DELETE', this.#path, { 'up-to': String(headers.last) })
     }
   }

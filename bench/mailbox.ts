@@ -1,5 +1,5 @@
-// The cost of storing a message in a mailbox, and of fetching and acknowledging it. The bare object needs one request
-// and one insert for a message of the same size.
+// Measures the cost of storing a message in a mailbox, and of fetching and acknowledging it. The baseline is
+// a bare Durable Object that handles one request and one insert per message of the same size.
 
 import { abreast, type Benchmark, inTurns, type Row, row, SIDES, type Side, sleep } from './benchmark.ts'
 import { envelope, type LoadedMailbox, openMailbox, type Put } from './mail-load.ts'
@@ -9,8 +9,8 @@ import { type Server, serve, withServers } from './server.ts'
 
 const IN_FLIGHT = 32
 const SPREAD = 50
-const LETTERS_PER_SECOND_OF_ROUND = 1_000
-/** The platform still works after the last answer. That is part of the cost. */
+const MESSAGES_PER_SECOND_OF_ROUND = 1_000
+/** The runtime keeps working after the last response, and that work is part of the cost. */
 const SETTLE_MS = 200
 
 interface Load {
@@ -23,7 +23,7 @@ const LOADS: readonly Load[] = [
   { name: 'spread', mailboxes: SPREAD },
 ]
 
-interface Figures {
+interface Costs {
   readonly put: number
   readonly take: number
 }
@@ -31,13 +31,13 @@ interface Figures {
 /** Returns the server's CPU seconds for a million messages. */
 async function perMillion(
   server: { readonly pid: number },
-  letters: number,
+  messages: number,
   work: () => Promise<unknown>,
 ): Promise<number> {
   const before = cpuSeconds(server.pid)
   await work()
   await sleep(SETTLE_MS)
-  return ((cpuSeconds(server.pid) - before) / letters) * 1e6
+  return ((cpuSeconds(server.pid) - before) / messages) * 1e6
 }
 
 function interleaved(lists: readonly (readonly Put[])[]): Put[] {
@@ -45,8 +45,8 @@ function interleaved(lists: readonly (readonly Put[])[]): Put[] {
   return first.flatMap((_, i) => lists.map((list) => list[i]!))
 }
 
-async function round(server: Server, mailboxes: readonly LoadedMailbox[], letters: number): Promise<Figures> {
-  const each = Math.ceil(letters / mailboxes.length)
+async function round(server: Server, mailboxes: readonly LoadedMailbox[], messages: number): Promise<Costs> {
+  const each = Math.ceil(messages / mailboxes.length)
   const all = each * mailboxes.length
   const puts = interleaved(mailboxes.map((mailbox) => mailbox.puts(each)))
   const put = await perMillion(server, all, () => abreast(puts, IN_FLIGHT, (each) => each()))
@@ -56,9 +56,9 @@ async function round(server: Server, mailboxes: readonly LoadedMailbox[], letter
   return { put, take }
 }
 
-function rowsOf({ name }: Load, { ours, bare }: Readonly<Record<Side, Figures[]>>): Row[] {
-  const of = (pick: (figures: Figures) => number) => ({ ours: ours.map(pick), bare: bare.map(pick) })
-  const unit = 'CPU-s/1M letters'
+function rowsOf({ name }: Load, { ours, bare }: Readonly<Record<Side, Costs[]>>): Row[] {
+  const of = (pick: (costs: Costs) => number) => ({ ours: ours.map(pick), bare: bare.map(pick) })
+  const unit = 'CPU-s/1M messages'
   return [
     row(
       `mailbox/put/${name}`,
@@ -80,38 +80,41 @@ function mailbox(load: Load): Benchmark {
     name: `mailbox/${load.name}`,
     run: ({ rounds, roundMs }) =>
       withServers(async (servers) => {
-        const letters = Math.ceil((LETTERS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
+        const messages = Math.ceil((MESSAGES_PER_SECOND_OF_ROUND * roundMs) / 1_000)
         const opened = { ours: await open(servers.ours), bare: await open(servers.bare) }
-        const measure = (side: Side) => round(servers[side], opened[side], letters)
-        // The first run compiles the code, and does not count.
+        const measure = (side: Side) => round(servers[side], opened[side], messages)
+        // A warm-up round, which is not counted.
         for (const side of SIDES) await measure(side)
         return rowsOf(load, await inTurns(rounds, measure))
       }),
   }
 }
 
-/** Compares our mailbox with Redis instead of the bare object. 32 connections send one message at a time each. */
+/**
+ * Compares the mailbox with Redis instead of the bare object. Each of 32 connections sends one message at a
+ * time.
+ */
 const besideRedis: Benchmark = {
   name: 'mailbox/beside-redis',
   async run({ rounds, roundMs }) {
     if (!hasRedis()) {
-      process.stderr.write('mailbox/beside-redis: there is no redis-server here, so it is left out\n')
+      process.stderr.write('mailbox/beside-redis: skipped, because redis-server is not installed\n')
       return []
     }
     const server = await serve('ours')
     const redis = await Redis.start(IN_FLIGHT)
     try {
-      const letters = Math.ceil((LETTERS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
+      const messages = Math.ceil((MESSAGES_PER_SECOND_OF_ROUND * roundMs) / 1_000)
       const ours = [await openMailbox(server)]
       const measure = async (side: Side): Promise<number> => {
-        if (side === 'ours') return (await round(server, ours, letters)).put
-        const puts = redis.puts(Array.from({ length: letters }, envelope))
-        const cost = await perMillion(redis, letters, () => abreast(puts, IN_FLIGHT, (put) => put()))
+        if (side === 'ours') return (await round(server, ours, messages)).put
+        const puts = redis.puts(Array.from({ length: messages }, envelope))
+        const cost = await perMillion(redis, messages, () => abreast(puts, IN_FLIGHT, (put) => put()))
         await redis.empty()
         return cost
       }
       for (const side of SIDES) await measure(side)
-      return [row('mailbox/put/beside-redis', 'CPU-s/1M letters', await inTurns(rounds, measure))]
+      return [row('mailbox/put/beside-redis', 'CPU-s/1M messages', await inTurns(rounds, measure))]
     } finally {
       redis.stop()
       await server.stop()

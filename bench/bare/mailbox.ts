@@ -8,7 +8,7 @@ export class BareMailbox extends DurableObject {
   constructor(ctx: DurableObjectState, env: object) {
     super(ctx, env)
     ctx.storage.sql.exec(
-      'CREATE TABLE IF NOT EXISTS letters (seq INTEGER PRIMARY KEY, envelope BLOB NOT NULL)',
+      'CREATE TABLE IF NOT EXISTS messages (seq INTEGER PRIMARY KEY, envelope BLOB NOT NULL)',
     )
   }
 
@@ -25,19 +25,19 @@ export class BareMailbox extends DurableObject {
   }
 
   insert(envelope: ArrayBuffer): void {
-    this.ctx.storage.sql.exec('INSERT INTO letters (envelope) VALUES (?)', envelope)
+    this.ctx.storage.sql.exec('INSERT INTO messages (envelope) VALUES (?)', envelope)
   }
 
   /** Returns the oldest messages in one body, and the sequence number of the last one in the header `last`. */
   read(limit: number): Response {
-    const query = 'SELECT seq, envelope FROM letters ORDER BY seq LIMIT ?'
-    const letters = this.ctx.storage.sql.exec<{ seq: number; envelope: ArrayBuffer }>(query, limit).toArray()
-    const headers = { last: String(letters.at(-1)?.seq ?? 0) }
-    return new Response(new Blob(letters.map(({ envelope }) => envelope)), { headers })
+    const query = 'SELECT seq, envelope FROM messages ORDER BY seq LIMIT ?'
+    const messages = this.ctx.storage.sql.exec<{ seq: number; envelope: ArrayBuffer }>(query, limit).toArray()
+    const headers = { last: String(messages.at(-1)?.seq ?? 0) }
+    return new Response(new Blob(messages.map(({ envelope }) => envelope)), { headers })
   }
 
   take(upTo: number): Response {
-    this.ctx.storage.sql.exec('DELETE FROM letters WHERE seq <= ?', upTo)
+    this.ctx.storage.sql.exec('DELETE FROM messages WHERE seq <= ?', upTo)
     return new Response(null, { status: 204 })
   }
 }

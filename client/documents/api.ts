@@ -5,39 +5,51 @@ import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Closable, On } from '../core/index.ts'
 
-/** `timeoutMs` (default: 30 seconds) and `signal` limit the opening. Only joining by an invitation waits for the edge. */
+/**
+ * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. Opening only waits for the
+ * edge when you join through an invite URL.
+ */
 export interface DocumentOptions extends CallOptions {
-  /** Everyone who knows name and password can read and write. Without it, the document is yours, and you invite others. */
+  /**
+   * Lets everyone who knows the name and the password read and write. Without a password, the document is
+   * private until you invite others.
+   */
   readonly password?: string
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
-  /** Fills a new document. It must make the same content on every device, and is called twice. */
+  /**
+   * Adds the initial content of a new document. It is called twice, and must produce the same content on
+   * every device.
+   */
   initial?(doc: Doc): void
-  /** The version of your data's layout, from 0 to 65535. After an edit with a higher one, this client only reads. Default: 0. */
+  /**
+   * The version of your data model, from 0 to 65535. Once the document contains an edit with a higher
+   * version, this client becomes read-only. Default: 0.
+   */
   readonly schema?: number
 }
 
 export interface SharedDocument extends Closable {
   readonly doc: Doc
-  /** For editor bindings: cursors, names, colours. */
+  /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness
-  /** Opens this document for its members. It lets no other peer in. */
+  /** A URL that opens this document for existing members. It does not grant access to anyone else. */
   readonly link: string
-  /** Undefined after this client has left. */
+  /** This client's role, or undefined once it has left or been removed. */
   readonly role: Role | undefined
-  /** True while this client is connected and has read all that the edge has. */
+  /** True while this client is connected and has received everything that the edge has stored. */
   readonly synced: boolean
-  /** Where all edits in `doc` are by now. `device` needs a kept identity. */
+  /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly problem: DocumentProblem | undefined
-  /** The cause of the problem `refused`, if the edge or your `token()` gave one. */
+  /** The error from the edge or from your `token()` that caused the problem `refused`, if there was one. */
   readonly error: WaypostError | undefined
   readonly members: DocumentMembers
-  /** `status`: `role`, `synced`, `saved` or `problem` changed. */
+  /** `status` fires when `role`, `synced`, `saved` or `problem` changes. */
   readonly on: On<{ status(document: SharedDocument): void; members(members: Member[]): void }>
 }
 
-/** docs/guides/documents.md says what to do about each. */
+/** Why a document cannot sync or save. docs/guides/documents.md explains how to handle each problem. */
 export type DocumentProblem =
   | 'over-quota'
   | 'quota'
@@ -58,37 +70,58 @@ export interface Member {
   readonly role: Role
 }
 
-/** Changes need the edge. A document with a password has no members. */
+/**
+ * Manages who can access a document. Changes require a connection to the edge. Password-protected documents
+ * have no member list.
+ */
 export interface DocumentMembers {
   list(): Member[]
-  /** For admins. Resolves to a link that lets one identity join within seven days. Send it privately. */
+  /**
+   * Creates an invite URL that one identity can use to join within seven days. Only admins can invite. The
+   * URL is a secret, so send it privately.
+   *
+   * @example
+   * const url = await notes.members.invite('write')
+   */
   invite(role: Role, options?: CallOptions): Promise<string>
-  /** Admins can remove a member, or cancel an unused link. Each member can leave by its own id. Rejects with `not-found` for other ids and links. */
+  /**
+   * Removes a member or cancels an unused invite URL. Only admins can do so, but any member can leave by
+   * passing its own id.
+   *
+   * @throws {WaypostError} `not-found` if there is no such member or invitation.
+   * @example
+   * await notes.members.remove(peer.id)
+   */
   remove(peerOrLink: string, options?: CallOptions): Promise<void>
 }
 
 /** A document that this identity has opened, on any of its devices. */
 export interface ListedDocument {
-  /** Pass it to `openDocument`. */
+  /** The URL to pass to `openDocument`. */
   readonly link: string
   /** Undefined if the identity joined by an invitation. */
   readonly name: string | undefined
-  /** The size at its last opening or closing. */
+  /** The size of the document when it was last opened or closed. */
   readonly bytes: number
   readonly openedAt: Date
 }
 
 export interface FieldsOptions<T> {
-  /** Settles concurrent writes. A function gets the versions, newest first. Default: `newest`. */
+  /** How to resolve concurrent writes. A function receives the versions, newest first. Default: `newest`. */
   readonly conflict?: 'newest' | 'ask' | ((versions: T[]) => T)
 }
 
 export interface SharedFields<T> {
   get(key: string): T | undefined
-  /** Takes the values that messages take: JSON, `Map`, `Set`, `Date`, `bigint` and bytes. Others throw. */
+  /**
+   * Accepts the same values as messages: JSON, `Map`, `Set`, `Date`, `bigint` and bytes. Throws for anything
+   * else.
+   */
   set(key: string, value: T): void
   delete(key: string): void
   keys(): string[]
-  /** `conflict` is for `ask`. The newest version counts until the next `set`. */
+  /**
+   * `conflict` fires only with the option `conflict: 'ask'`. The newest version is used until the next `set`.
+   */
   readonly on: On<{ change(key: string): void; conflict(key: string, versions: T[]): void }>
 }

@@ -1,25 +1,46 @@
-// Lists the documents of an identity, and syncs those that are not open.
-// The catalogue is a private document, so it reaches the identity's other devices.
+// Lists an identity's documents, and syncs the closed ones in the background.
+//
+// The list (the catalogue) is itself a private document, so it syncs to the identity's other devices.
 
 import * as Y from 'yjs'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
-import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
 import type { ListedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
-import { linkAccess, ownAccess, sharedAccess } from './document-access.ts'
-import { formatLink } from './document-link.ts'
+import { formatLink, linkAccess, privateAccess, sharedAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
-import { HISTORY_DAYS, syncPhases } from './sync-phases.ts'
+
+/** How many days of usage history the catalogue keeps for each document. */
+const HISTORY_DAYS = 90
+const RECENT_DAYS = 7
+const FREQUENT_DOCUMENTS = 50
+
+/**
+ * Groups document ids by sync priority: those opened in the last week, then the 50 opened most often in the
+ * last 90 days, then the rest.
+ */
+export function syncPhases(
+  items: ReadonlyMap<string, { readonly days: readonly number[] }>,
+  nowMs: number,
+): string[][] {
+  const daysWithin = (id: string, span: number) =>
+    items.get(id)?.days.filter((day) => day >= nowMs / DAY_MS - span).length ?? 0
+  const ids = [...items.keys()].sort((a, b) => daysWithin(b, HISTORY_DAYS) - daysWithin(a, HISTORY_DAYS))
+  const recent = ids.filter((id) => daysWithin(id, RECENT_DAYS) > 0)
+  const older = ids.filter((id) => daysWithin(id, RECENT_DAYS) === 0)
+  const frequent = older.filter((id) => daysWithin(id, HISTORY_DAYS) > 0).slice(0, FREQUENT_DOCUMENTS)
+  return [recent, frequent, older.slice(frequent.length)]
+}
 
 interface CatalogueItem extends CatalogueNote {
-  /** The days since 1970 on which the document was opened, in order. */
+  /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]
 }
 
@@ -27,7 +48,7 @@ const SYNC_TIMEOUT_MS = 60_000
 
 const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
-/** Asks the edge first. Without it, resolves to what this device knows. */
+/** Syncs the catalogue and lists it. If the edge is unreachable, lists what this device knows. */
 export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
   const items = await readCatalogue(documents, edgeWaitMs)
   return [...items]
@@ -42,7 +63,10 @@ export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number
     .sort((a, b) => b.openedAt.getTime() - a.openedAt.getTime())
 }
 
-/** Syncs documents with unsent edits first, then the others by phase. One tab does it at a time. Rejects if the edge is away. */
+/**
+ * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock keeps other
+ * tabs from doing the same. Rejects if the edge is unreachable.
+ */
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
   const release = await storage.lock('sync')
@@ -54,22 +78,24 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
     const names = [...new Set([...unsent, ...phases.flat()])].filter((name) => items.has(name))
     while (names.length > 0) {
       const batch = names.splice(0, SYNC_DOCUMENTS_MAX).filter((name) => !documents.isOpen(name))
-      const hasNews = await findNews(documents, batch)
+      const hasChanges = await findChanged(documents, batch)
       for (const [index, name] of batch.entries())
-        if (hasNews[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
+        if (hasChanges[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
     }
   } finally {
     release()
   }
 }
 
-/** Moves this device's notes into the catalogue, and syncs it. Resolves to its items, by the documents' ids. */
+/**
+ * Merges this device's notes into the catalogue and syncs it. Resolves to the items, keyed by document id.
+ */
 async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,
 ): Promise<Map<string, CatalogueItem>> {
   const { storage, isPersistent } = documents.host
-  const access = await ownAccess(documents.host, 'catalogue')
+  const access = await privateAccess(documents.host, 'catalogue')
   const notes = await storage.list(FOLDERS.opened)
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
   const items = replica.doc.getMap<CatalogueItem>('documents')
@@ -92,8 +118,11 @@ async function readCatalogue(
   return new Map(items.entries())
 }
 
-/** Asks about all documents in one request. The edge knows no access key of zeros, so a document without a cursor has news. */
-async function findNews({ host, edge }: OpenDocuments, names: string[]): Promise<boolean[]> {
+/**
+ * Asks the edge in one request which documents have changed. A document without a cursor is sent with an
+ * all-zero access key, which the edge does not recognise and so reports as changed.
+ */
+async function findChanged({ host, edge }: OpenDocuments, names: string[]): Promise<boolean[]> {
   if (names.length === 0) return []
   const requests = names.map(async (name) => {
     const id = idOf(name)
@@ -116,7 +145,7 @@ async function syncDocument(documents: OpenDocuments, name: string, item?: Catal
   await host.storage.commit(new Map([[FOLDERS.cursor + name, cursor]]))
 }
 
-/** Connects a replica until both sides have everything, or until there is a problem. Then closes it. */
+/** Keeps a replica connected until it is fully synced or reports a problem, then closes it. */
 async function runSync(
   documents: OpenDocuments,
   access: DocumentAccess,

@@ -1,23 +1,26 @@
-// This device's copy of a document's log, and the pending updates that the log lacks. The identity's storage encrypts them.
+// This device's copy of a document's log, plus the pending updates that are not in the log yet. The
+// identity's storage encrypts both.
 //
-// An update is pending until entries from the edge contain it, whichever client appended them. So one rule covers offline edits,
-// new keys, and an edge that lost its data.
+// An update stays pending until it is contained in entries received from the edge, no matter which client
+// appended them. This one rule handles offline edits, key rotation, and an edge that has lost its data.
 //
-// Tabs share the rows without a lock. A tab deletes a row only if rows that it has written contain the content.
+// Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it has
+// written other rows with the same content.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { LOG_START, type LogEntry, type LogPosition, NO_BYTES } from '../../protocol/documents/entry.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { type Entry, oncePerMicrotask, type Storage } from '../core/index.ts'
 import { attempt, Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {
-  /** The digest before this entry. A checkpoint has none. */
+  /** The log's digest before this entry. Undefined for a checkpoint. */
   readonly previous: Uint8Array | undefined
-  /** The entry, or the two votes of a checkpoint. */
+  /** The entry that this row came from, or the two votes if the row is a checkpoint. */
   readonly sources: readonly Pick<LogEntry, 'hash' | 'signer' | 'schema'>[]
-  /** Empty if the entry is void or harmful. */
+  /** The Yjs update. Empty if the entry is void or would damage a Y.Doc. */
   readonly update: Uint8Array
 }
 
@@ -34,23 +37,26 @@ export interface DeviceLogOptions {
   readonly name: string
   /** Makes the keys of this tab's pending rows unique. */
   readonly tab: string
-  /** Deletes what the edge can send again. Resolves to true if there was any. */
-  makeRoom(): Promise<boolean>
+  /** Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted anything. */
+  freeStorage(): Promise<boolean>
 }
 
-/** Each keystroke is a row. This many small rows become one, so that a month offline still opens fast. */
+/**
+ * Every keystroke adds a pending row. After this many, the small rows are merged, so that a document still
+ * opens quickly after a month offline.
+ */
 const MERGE_AT_ROWS = 256
 
-/** The folders of the feature's storage. The document's id follows in each key. */
+/** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
 export const FOLDERS = {
   roster: 'roster/',
   /** The hash of the newest roster entry that the edge has confirmed. */
   confirmed: 'confirmed/',
   log: 'log/',
   pending: 'pending/',
-  /** The seed of a document with a password, so that its link opens it. */
+  /** The seed of a password-protected document, so that its URL alone can open it on this device. */
   seed: 'seed/',
-  /** A note for the catalogue, for each day on which the document was opened. */
+  /** Notes waiting to be merged into the catalogue, one for each day on which the document was opened. */
   opened: 'opened/',
   /** The position at which the last background sync ended. */
   cursor: 'cursor/',
@@ -59,7 +65,7 @@ export const FOLDERS = {
 export class DeviceLog {
   /** The checkpoint if there is one, then the entries after it. */
   rows: LogRow[] = []
-  /** By the keys of their rows. */
+  /** Pending updates, by storage key. */
   readonly pending = new Map<string, PendingUpdate>()
   hasFailed = false
   onCommit = () => {}
@@ -88,24 +94,24 @@ export class DeviceLog {
     return this.#changes.size === 0
   }
 
-  /** Made at first use, because a document that only opens does not need it. */
+  /** What the rows contain. Computed lazily, because merely opening a document does not need it. */
   get coverage(): Coverage {
     this.#coverage ??= this.rows.reduce((all, { update }) => all.add(Coverage.of(update)), new Coverage())
     return this.#coverage
   }
 
-  /** Resolves to the roster entries, and to all updates of this device. */
+  /** Loads the roster entries and all updates stored on this device. */
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage, name } = this.#options
     const list = (folder: string) => storage.list(`${folder}${name}/`)
-    // Pending rows come first, because another tab can move their content to the log meanwhile.
+    // Read the pending rows first, because another tab may move their content to the log in between.
     const pending = await list(FOLDERS.pending)
     const [roster, stored] = await Promise.all([list(FOLDERS.roster), list(FOLDERS.log)])
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
     const next = new Map(rows.map((row) => [String(row.previous), row]))
     let row = rows.findLast(({ previous }) => !previous) ?? next.get(String(LOG_START.digest))
     for (; row !== undefined; row = next.get(String(row.digest))) this.rows.push(row)
-    // Other rows follow a damaged row, or are from a log that the edge has lost.
+    // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
     const chain = new Set(this.rows)
     const strays = rows.filter((each) => !chain.has(each))
     for (const entry of pending) this.#restore(entry)
@@ -126,7 +132,7 @@ export class DeviceLog {
     this.#change(FOLDERS.confirmed + this.#options.name, hash.slice())
   }
 
-  /** Makes an update pending, unless the log has it. */
+  /** Records an update as pending, unless the log already contains it. */
   addPending(update: Uint8Array, dueAtMs: number): void {
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) return
@@ -134,7 +140,10 @@ export class DeviceLog {
     if (this.#added % MERGE_AT_ROWS === 0) this.#mergePending()
   }
 
-  /** Returns the smallest update that contains the oldest pending ones that are due by then: their merge, or the given difference. */
+  /**
+   * Returns the next update to append: the merge of the oldest pending updates that are due by `dueByMs`, or
+   * `difference` if that contains them and is smaller.
+   */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     let bytes = 0
     const batch = [...this.pending.values()].filter(({ update, dueAtMs }) => {
@@ -158,18 +167,24 @@ export class DeviceLog {
       if (this.coverage.contains(coverage)) this.#dropPending(key)
   }
 
-  /** Starts the log at a checkpoint, or empties it. Old content that the new log lacks becomes pending. */
+  /**
+   * Restarts the log from a checkpoint, or empties it. Old content that is missing from the new log becomes
+   * pending again.
+   */
   restart(checkpoint?: LogRow, keepsLaterRows = false): void {
-    const isKept = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
+    const isRetained = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
     const old = this.rows
-    this.rows = [...(checkpoint ? [checkpoint] : []), ...old.filter(isKept)]
+    this.rows = [...(checkpoint ? [checkpoint] : []), ...old.filter(isRetained)]
     this.#coverage = undefined
-    this.#release(old.filter((row) => !isKept(row)))
+    this.#release(old.filter((row) => !isRetained(row)))
     if (checkpoint) this.#save(checkpoint)
     this.extend([])
   }
 
-  /** Empties the entries and drops the pending updates that damage a Y.Doc. So the next Y.Doc is whole. */
+  /**
+   * Empties the entries and drops the pending updates that would damage a Y.Doc, so that the document is
+   * intact when it is next opened.
+   */
   dropHarmful(): void {
     const harmful = harmfulUpdates([...this.rows, ...this.pending.values()].map(({ update }) => update))
     for (const [key, { update }] of this.pending) if (harmful.includes(update)) this.#dropPending(key)
@@ -179,15 +194,17 @@ export class DeviceLog {
     this.#coverage = undefined
   }
 
-  /** Never rejects. Changes that failed are part of the next commit. */
+  /**
+   * Writes the buffered changes to storage. Never rejects: failed changes are retried with the next commit.
+   */
   commit(): Promise<void> {
     this.#commits = this.#commits.then(async () => {
       if (this.isStored) return
       const changes = new Map(this.#changes)
-      const { storage, makeRoom } = this.#options
+      const { storage, freeStorage } = this.#options
       try {
         await storage.commit(changes).catch(async (error) => {
-          if (!(await makeRoom())) throw error
+          if (!(await freeStorage())) throw error
           await storage.commit(changes)
         })
         for (const [key, value] of changes) if (this.#changes.get(key) === value) this.#changes.delete(key)
@@ -214,7 +231,7 @@ export class DeviceLog {
     return `${FOLDERS.log}${this.#options.name}/${seq}/${previous ? '' : 'checkpoint '}${toBase64url(digest)}`
   }
 
-  /** Deletes rows, and keeps their content pending if the log lacks it. */
+  /** Deletes rows. Any of their content that is missing from the log becomes pending. */
   #release(rows: readonly LogRow[]): void {
     for (const row of rows) {
       this.#change(this.#keyOf(row), undefined)
@@ -256,7 +273,10 @@ function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boole
   return batch.every((pending) => coverage?.contains(pending.coverage))
 }
 
-/** Returns undefined if the merge lacks something, which an update from a hostile writer can cause. */
+/**
+ * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's update can
+ * cause.
+ */
 function merged(batch: readonly PendingUpdate[]): Uint8Array | undefined {
   const update = attempt(() => mergeInHalves(batch.map((pending) => pending.update)))
   return update && containsAll(update, batch) ? update : undefined

@@ -1,16 +1,46 @@
-// Derives the id and the keys of a document from its name, its password, or a link.
+// Derives a document's id and keys from its name, its password or its URL. A URL carries its secret in the
+// fragment, which browsers never send to a server.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
+import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { DocumentLink } from './document-link.ts'
 import type { DocumentAccess } from './membership.ts'
 
-/** All devices of an identity derive the same document from a label, without a network. */
-export async function ownAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
+const MARK = '#waypost='
+
+export interface DocumentLink {
+  readonly id: Uint8Array
+  /** The secret of an invitation. */
+  readonly seed?: Uint8Array
+}
+
+/** In a browser, the URL points to the current page. */
+export function formatLink({ id, seed }: DocumentLink): string {
+  const page = globalThis.location?.href.split('#')[0] ?? ''
+  return page + MARK + toBase64url(seed ? concat([id, seed]) : id)
+}
+
+/** Returns undefined if the text is a document name rather than a URL. */
+export function parseLink(text: string): DocumentLink | undefined {
+  // Email clients may percent-encode the equals sign.
+  const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
+  // Reject other URLs and fragments below, instead of opening an empty document with that name.
+  if (token === undefined && !/^(#|https?:\/\/)/.test(text)) return undefined
+  const bytes = fromBase64url(token?.trim() ?? '')
+  if (bytes?.length === SIZES.hash) return { id: bytes }
+  if (bytes?.length === 2 * SIZES.hash)
+    return { id: bytes.slice(0, SIZES.hash), seed: bytes.slice(SIZES.hash) }
+  throw new RangeError(`the document URL is incomplete: it must end in ${MARK} followed by its secret`)
+}
+
+/**
+ * Derives a private document from a label. Every device of the identity gets the same result, even offline.
+ */
+export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
   const salt = await host.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   return { ...(await linkAccess(host, { id })), creation: { salt, role: 'admin' } }
@@ -30,13 +60,13 @@ export async function sharedAccess({ suite }: FeatureHost, seed: Uint8Array): Pr
   return { id: await documentId(suite.hash, self.id, salt), self, creation: { salt, role: 'write' } }
 }
 
-/** The slow hash runs once on each device. The identity's storage keeps its result. */
+/** Derives a seed from a password. The hash is slow, so the result is cached in the identity's storage. */
 export async function seedOfPassword(host: FeatureHost, name: string, password: string): Promise<Uint8Array> {
   const { storage, suite, network } = host
   const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
   const stored = await storage.get(key)
   if (stored !== undefined) return stored
   const seed = await passwordSeed(crypto.subtle as unknown as Subtle, network, name, password)
-  storage.commit(new Map([[key, seed]])).catch(() => {}) // Then the next opening derives it again.
+  storage.commit(new Map([[key, seed]])).catch(() => {}) // Only a cache
   return seed
 }

@@ -1,5 +1,7 @@
-// A map in which one value wins. A write deletes the versions that it has seen, and adds its own.
-// So versions that remain together were concurrent, and only those are compared, by a hybrid logical clock.
+// A shared map in which each key has one winning value.
+//
+// A write deletes the versions it has seen and adds its own. Versions that exist side by side were therefore
+// written concurrently, and only those are compared, using a hybrid logical clock.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { checkChoice, checkOptions, Listeners } from '../core/index.ts'
@@ -8,20 +10,31 @@ import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'
 /** A version is stored in the slot `<Yjs client id>/<key>`. */
 const keyOf = (slot: string) => slot.slice(slot.indexOf('/') + 1)
 
-/** A version from further in the future does not advance this device's clock. */
+/** Versions dated further ahead than this do not advance this device's logical clock. */
 const CLOCK_AHEAD_MAX_MS = 10 * 60_000
 
 interface Version {
-  /** In CBOR, like messages. So a value arrives as it was set, and each reader gets a copy. */
+  /** Encoded as CBOR, like messages, so that types are preserved and every reader gets its own copy. */
   readonly value: Uint8Array
   readonly atMs: number
-  /** Orders the writes of one millisecond, and those of a device whose clock is behind. */
+  /**
+   * Breaks ties between writes in the same millisecond, and orders writes from a device whose clock is
+   * behind.
+   */
   readonly counter: number
 }
 
 const newestFirst = (one: Version, other: Version) => other.atMs - one.atMs || other.counter - one.counter
 
-/** Uses the document's Y.Map of this name. */
+/**
+ * Returns a key-value view of a document with a choice of conflict resolution. The values are stored in the
+ * document's Y.Map called `name`.
+ *
+ * @example
+ * const settings = fields<string>(notes, 'settings')
+ * settings.on('change', (key) => console.log(key, settings.get(key)))
+ * settings.set('title', 'Groceries')
+ */
 export function fields<T>(
   { doc }: Pick<SharedDocument, 'doc'>,
   name: string,
@@ -44,14 +57,14 @@ export function fields<T>(
   const remove = (key: string) => {
     for (const [slot] of slotsOf(key)) map.delete(slot)
   }
-  const ask = (key: string) => {
+  const reportConflict = (key: string) => {
     const versions = conflict === 'ask' ? versionsOf(key) : []
     if (versions.length > 1) listeners.emit('conflict', key, versions)
   }
   map.observe(({ keysChanged }) => {
     for (const key of new Set([...keysChanged].map(keyOf))) {
       listeners.emit('change', key)
-      ask(key)
+      reportConflict(key)
     }
   })
   return {
@@ -77,8 +90,8 @@ export function fields<T>(
     delete: (key) => doc.transact(() => remove(key)),
     keys,
     on(event, listener) {
-      // Earlier conflicts wait for the first listener.
-      if (event === 'conflict' && !listeners.has(event)) queueMicrotask(() => keys().forEach(ask))
+      // Report existing conflicts to the first listener.
+      if (event === 'conflict' && !listeners.has(event)) queueMicrotask(() => keys().forEach(reportConflict))
       return listeners.add(event, listener)
     },
   }

@@ -1,4 +1,4 @@
-// `waypost/documents`: Yjs documents that open from this device, and sync through an encrypted log at the edge.
+// `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -13,14 +13,14 @@ import {
   hostOf,
   loadFailed,
   type Waypost,
+  within,
 } from '../core/index.ts'
 import type { DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
-import { within } from './deadline.ts'
 import { FOLDERS } from './device-log.ts'
-import { linkAccess, ownAccess, seedOfPassword, sharedAccess } from './document-access.ts'
-import { parseLink } from './document-link.ts'
+import { linkAccess, parseLink, privateAccess, seedOfPassword, sharedAccess } from './document-access.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { limitsOf } from './synced-document.ts'
 
 export type {
   DocumentMembers,
@@ -35,10 +35,10 @@ export type {
 } from './api.ts'
 export { fields } from './fields.ts'
 
-/** The documents that the application opens get the network first. */
+/** Background sync starts after this delay, so that it does not compete with documents being opened. */
 const FIRST_SYNC_MS = 3_000
 const SYNC_PERIOD_MS = 10 * 60_000
-/** How long `listDocuments` waits for the lists of the identity's other devices. */
+/** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
 
 /**
@@ -56,11 +56,11 @@ export async function openDocument(
   nameOrLink: string,
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
-  const settings = checked(nameOrLink, options)
+  const settings = checkArguments(nameOrLink, options)
   const host = hostOf(waypost, 'documents')
   host.edges.forgetRefusal()
   let replica: Replica | undefined
-  const deadline = { ...options, closed: host.signal, cause: () => replica?.log.cause }
+  const deadline = limitsOf('openDocument', options, host, () => replica)
   return within('openDocument', deadline, async (signal) => {
     const loaded = await load(host, nameOrLink, settings)
     replica = loaded.replica
@@ -78,8 +78,8 @@ export async function openDocument(
   })
 }
 
-/** Reads a document from this device. `note` records it for the catalogue. */
-async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<typeof checked>) {
+/** Loads a document from this device. The returned `note` function records it in the catalogue. */
+async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<typeof checkArguments>) {
   const { link, password, doc, initial, schema } = settings
   const documents = OpenDocuments.of(host)
   let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrLink, password)
@@ -89,7 +89,7 @@ async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<
     ? sharedAccess(host, seed)
     : link
       ? linkAccess(host, link)
-      : ownAccess(host, `name ${nameOrLink}`))
+      : privateAccess(host, `name ${nameOrLink}`))
   const first = initial && !link ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, ...first })
   const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!link && { name: nameOrLink }) }
@@ -100,11 +100,13 @@ async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<
   return { access, replica, note }
 }
 
-/** Browsers evict the storage of sites that did not ask to keep it. Safari does after seven days. */
+/**
+ * Requests persistent storage. Browsers may otherwise evict a site's data; Safari does so after seven days.
+ */
 function persistAfterFirstEdit(doc: Y.Doc): void {
-  doc.on('update', function ask(_update, _origin, _doc, { local }) {
+  doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
     if (!local) return
-    doc.off('update', ask)
+    doc.off('update', onUpdate)
     globalThis.navigator?.storage?.persist?.().catch(() => {}) // The browser is free to decline anyway.
   })
 }
@@ -128,14 +130,15 @@ export async function listDocuments(waypost: Waypost, options: CallOptions = {})
   )
 }
 
-/** Starts the background sync, unless it runs already. */
+/** Schedules the background sync, unless it is already scheduled or running. */
 function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
   const run = async () => {
     let waitMs: number | undefined = SYNC_PERIOD_MS
     try {
       await (await import('./catalogue.ts')).syncClosedDocuments(documents)
     } catch (error) {
-      // Open documents report a refusal. The next `openDocument` or `listDocuments` starts the sync again.
+      // Stop after a refusal, which open documents report anyway. The next `openDocument` or `listDocuments`
+      // restarts the sync.
       if (error instanceof WaypostError && error.code === 'not-allowed') waitMs = undefined
       else waitMs = DOCUMENT_RETRY_MS
     }
@@ -144,19 +147,21 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
   }
   if (documents.host.signal.aborted) return
   documents.syncTimer ??= setTimeout(run, delayMs)
-  // A process in Node does not stay alive for this.
+  // Do not keep a Node process alive for the background sync.
   ;(documents.syncTimer as { unref?: () => void }).unref?.()
 }
 
-function checked(nameOrLink: string, options: DocumentOptions) {
+function checkArguments(nameOrLink: string, options: DocumentOptions) {
   checkOptions('openDocument', options, ['password', 'doc', 'initial', 'schema', 'timeoutMs', 'signal'])
   if (typeof nameOrLink !== 'string' || nameOrLink === '')
-    throw new TypeError('openDocument: expected a name or a link, as a string that is not empty')
+    throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
   const link = parseLink(nameOrLink)
   const { password, doc = new Y.Doc(), initial, schema = 0 } = options
-  // A missing password must not open a private document in place of the shared one.
+  // Reject `password: undefined`, which would silently open a private document instead of the shared one.
   if ('password' in options && (typeof password !== 'string' || password === '' || link !== undefined))
-    throw new TypeError('openDocument: password must be a string that is not empty. A link needs none')
+    throw new TypeError(
+      'openDocument: password must be a non-empty string, and cannot be combined with a URL',
+    )
   if (!(doc instanceof Y.Doc))
     throw new TypeError('openDocument: doc must be a Y.Doc. Is yjs installed twice?')
   if (initial !== undefined && typeof initial !== 'function')
@@ -166,7 +171,10 @@ function checked(nameOrLink: string, options: DocumentOptions) {
   return { link, password, doc, initial, schema }
 }
 
-/** The Yjs client id is a hash of the content. So all devices make the same update, and the content appears once. */
+/**
+ * Builds the initial content with a Yjs client id derived from the content's hash. All devices then produce
+ * the same update, so the content is not duplicated.
+ */
 async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise<Uint8Array> {
   const updateOf = (clientID: number) => {
     const doc = Object.assign(new Y.Doc(), { clientID })

@@ -1,23 +1,113 @@
-// Turns pages from the edge into verified rows of the device's log, and updates into entries and votes.
+// Converts between the wire and the device's log: verifies and decrypts pages from the edge, and builds
+// signed entries and checkpoint votes.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { Hash } from '../../protocol/core/crypto/suite.ts'
+import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { concat, type Hash } from '../../protocol/core/crypto/suite.ts'
 import {
+  type BlobName,
   blobBody,
   blobOf,
+  encodeLogEntry,
   isEdit,
   LOG_START,
   type LogEntry,
   type LogPosition,
-  NO_BYTES,
   positionOf,
 } from '../../protocol/documents/entry.ts'
-import type { LogPage, RequestResult } from '../../protocol/documents/frames.ts'
+import {
+  type DocumentFrame,
+  documentFrame,
+  type LogPage,
+  RESULTS,
+  type RequestResult,
+} from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { DocumentProblem } from './api.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
-import { type LogConnection, SyncFailure } from './log-connection.ts'
 import type { Membership } from './membership.ts'
 import { Coverage, mergeLog } from './updates.ts'
+
+/**
+ * Thrown to end the current connection. If it carries no problem, the client reconnects after a short delay.
+ */
+export class SyncFailure extends Error {
+  readonly problem: DocumentProblem | undefined
+
+  constructor(problem?: DocumentProblem) {
+    super(problem)
+    this.problem = problem
+  }
+}
+
+/** Matches requests to responses on one socket. A request rejects if the socket is lost. */
+export class LogConnection {
+  isOpen = true
+  readonly pages = { received: 0, read: 0, beforeStale: 0 }
+  readonly #send: (frame: Uint8Array) => void
+  #answer: PromiseWithResolvers<DocumentFrame> | undefined
+
+  constructor(send: (frame: Uint8Array) => void) {
+    this.#send = send
+  }
+
+  /** True until the client has read the pages that made its last request stale. */
+  get isBehind(): boolean {
+    return this.pages.read < this.pages.beforeStale
+  }
+
+  /** Throws if the socket has been lost, which stops this connection's tasks from making further changes. */
+  check(): void {
+    if (!this.isOpen) throw new SyncFailure()
+  }
+
+  send(frame: Uint8Array): void {
+    if (this.isOpen) this.#send(frame)
+  }
+
+  answered(frame: DocumentFrame): void {
+    if (RESULTS[frame.number] === 'stale') this.pages.beforeStale = this.pages.received
+    this.#answer?.resolve(frame)
+  }
+
+  close(): void {
+    this.isOpen = false
+    this.#answer?.reject(new SyncFailure())
+  }
+
+  /** Uploads the blob only if the edge asks for it. */
+  async append(entry: LogEntry, blob?: Uint8Array, unreadSeq = 0): Promise<RequestResult | undefined> {
+    const append = async () =>
+      RESULTS[(await this.#request('append', unreadSeq, encodeLogEntry(entry))).number]
+    const result = await append()
+    if (result !== 'needs-blob' || blob === undefined) return result
+    for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
+      const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
+      const uploaded = RESULTS[(await this.#request('upload', index, part)).number]
+      if (uploaded !== 'ok') return uploaded
+    }
+    return append()
+  }
+
+  /** Downloads the blob of a large edit, or the checkpoint if `seq` is 0. The caller must check the hash. */
+  async download(seq: number, { length }: BlobName): Promise<Uint8Array> {
+    const parts: Uint8Array[] = []
+    while (parts.length * CHUNK_BYTES < Math.min(length, BLOB_BYTES_MAX)) {
+      const { number, payload } = await this.#request('download', seq, new Writer().u32(parts.length).done())
+      // A new checkpoint has replaced the blob.
+      if (RESULTS[number] !== 'ok') throw new SyncFailure()
+      parts.push(payload)
+    }
+    return concat(parts)
+  }
+
+  #request(kind: DocumentFrame['kind'], number: number, payload: Uint8Array): Promise<DocumentFrame> {
+    this.check()
+    this.#answer = Promise.withResolvers()
+    this.#send(documentFrame(kind, number, payload))
+    return this.#answer.promise
+  }
+}
 
 const sourceOf = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
@@ -25,7 +115,7 @@ export class LogContent {
   readonly #hash: Hash
   readonly #membership: Membership
   readonly #device: DeviceLog
-  /** The last large edit of this client, so that it is not downloaded again. */
+  /** This client's last large edit, cached so that it does not have to be downloaded again. */
   #uploaded: Uint8Array | undefined
 
   constructor(hash: Hash, membership: Membership, device: DeviceLog) {
@@ -34,7 +124,7 @@ export class LogContent {
     this.#device = device
   }
 
-  /** Returns true if a removal has made rows void that this device had accepted. */
+  /** True if removing a member has invalidated rows that this device had already accepted. */
   get hasVoidRows(): boolean {
     const { roster } = this.#membership
     return this.#device.rows.some(
@@ -42,7 +132,10 @@ export class LogContent {
     )
   }
 
-  /** The highest schema in the log. Only present writers count, so removing a hostile one ends the schema that it claimed. */
+  /**
+   * The highest schema version in the log. Only current writers count, so removing a malicious writer also
+   * cancels the version it claimed.
+   */
   get schema(): number {
     const { slots, version } = this.#membership.roster
     let highest = 0
@@ -53,7 +146,7 @@ export class LogContent {
     return highest
   }
 
-  /** Adds a page to the device's log. Resolves to its updates. */
+  /** Verifies a page, adds it to the device's log, and resolves to its updates. */
   async read(connection: LogConnection, page: LogPage): Promise<Uint8Array[]> {
     const { signatures } = this.#membership
     const device = this.#device
@@ -113,7 +206,7 @@ export class LogContent {
       !this.#device.rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
     )
       throw new SyncFailure('unverified')
-    // A client that has all entries computes the checkpoint, and needs no download.
+    // A client that has all the entries can compute the checkpoint instead of downloading it.
     const update = await this.#open('checkpoint', [first, second], async () => {
       const own = page.isRestart ? undefined : await this.#checkpointAt(seq, first.version)
       return this.#blob(connection, 0, first, own)
@@ -151,7 +244,10 @@ export class LogContent {
     return blob
   }
 
-  /** Content that does not decrypt or decode is void for all members alike, and blocks nothing. */
+  /**
+   * Decrypts an entry or a checkpoint. Content that cannot be decrypted or decoded is treated as empty by
+   * every member, so it cannot block the log.
+   */
   async #open(
     use: 'edit' | 'checkpoint',
     sources: readonly [LogEntry, ...LogEntry[]],

@@ -4,14 +4,15 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_PING_MS } from '../../protocol/documents/limits.ts'
 import type { EdgeAccess } from '../core/index.ts'
-import type { KeptSocket, SocketListener } from './log-sync.ts'
+import type { LogSocket, SocketListener } from './log-sync.ts'
 
-/** These end a socket, but a later one may be accepted. */
+const DOCUMENT_PING_MS = 10_000
+
+/** Refusals that are worth retrying later. */
 const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
-export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): KeptSocket {
+export function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): LogSocket {
   const socket = edge.createSocket({
     path: `v1/documents/${id}`,
     subprotocols: (pass) => [

@@ -1,5 +1,11 @@
-// Keeps the device's log equal to the edge's: reads pages, appends pending updates, changes the roster, and votes for checkpoints.
-// All of it runs as tasks in one queue, because cryptography is asynchronous.
+// Keeps the device's log in sync with the edge's.
+//
+// After connecting, the client reads pages until it has the whole log, and uploads any roster entries that
+// the edge lacks. From then on it appends pending updates in batches, carries out membership changes, and
+// votes for a checkpoint when the edge asks for one.
+//
+// Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails ends the
+// connection, and the next connection resumes from what the device has stored.
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -12,14 +18,20 @@ import {
   type RequestResult,
   readFrame,
 } from '../../protocol/documents/frames.ts'
-import { APPEND_DELAY_MS, APPEND_PERIOD_MS, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
 import type { Adoption } from './adoption.ts'
 import type { DocumentProblem } from './api.ts'
 import type { DeviceLog } from './device-log.ts'
-import { LogConnection, SyncFailure } from './log-connection.ts'
-import { LogContent } from './log-content.ts'
+import { LogConnection, LogContent, SyncFailure } from './log-content.ts'
 import type { Membership } from './membership.ts'
+
+/** The delay before the first edit after a pause is appended. */
+const APPEND_DELAY_MS = 300
+/**
+ * Edits within this period are batched into one entry, because each entry costs a row and a 3.3 kB signature.
+ */
+const APPEND_PERIOD_MS = 5_000
 
 export interface Refusal {
   readonly error: WaypostError
@@ -28,16 +40,16 @@ export interface Refusal {
 }
 
 export interface SocketListener {
-  /** Called for each attempt to connect. Returns the first frame. */
+  /** Called on every connection attempt. Returns the first frame to send. */
   connecting(): Uint8Array
   received(frame: DocumentFrame): void
-  /** After a refusal, the socket does not connect again. */
+  /** Called when the connection is lost. After a refusal, the socket does not reconnect. */
   lost(refusal?: Refusal): void
 }
 
-/** A socket that connects again by itself. */
-export interface KeptSocket {
-  /** Why it is not connected, if that is known. */
+/** A socket to the log that reconnects automatically. */
+export interface LogSocket {
+  /** Why the socket is not connected, if known. */
   readonly cause?: unknown
   send(frame: Uint8Array): void
   close(): void
@@ -46,27 +58,27 @@ export interface KeptSocket {
 export interface LogSyncOptions {
   readonly hash: Hash
   readonly time: Time
-  /** Returns the date, by which invitations expire. */
+  /** Returns the current date, which is used to expire invitations. */
   dateMs(): number
   readonly schema: number
   readonly membership: Membership
   readonly device: DeviceLog
   readonly adoption: Adoption
-  connect(listener: SocketListener): KeptSocket
-  /** Returns what the Y.Doc has beyond the log. */
+  connect(listener: SocketListener): LogSocket
+  /** Returns the content of the Y.Doc that is not in the log yet. */
   difference(): Uint8Array | undefined
   apply(updates: Uint8Array[]): void
-  /** Gets the frames that are not about the log. */
+  /** Receives the live frames: edits, awareness, and other clients joining or leaving. */
   live(frame: DocumentFrame): void
-  /** The edge is unreachable, or refuses this client. */
+  /** Called when the edge becomes unreachable or refuses this client. */
   lost(): void
   changed(): void
   failed(error: unknown): void
 }
 
-/** A change of the roster that the application waits for. */
+/** A membership change that the application is waiting for. */
 export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
-  /** Resolves to undefined when the roster has the change. */
+  /** Builds the roster entry, or resolves to undefined if the roster already has the change. */
   build(): Promise<LogEntry | undefined>
 }
 
@@ -78,7 +90,7 @@ const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
 }
 
 export class LogSync {
-  /** True after the present socket has read the whole log once. */
+  /** True once the current connection has read the whole log. */
   isSynced = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
@@ -86,13 +98,16 @@ export class LogSync {
   readonly #options: LogSyncOptions
   readonly #content: LogContent
   #tasks: Promise<void>
-  #socket: KeptSocket | undefined
+  #socket: LogSocket | undefined
   #connection: LogConnection | undefined
   #alarm: Alarm | undefined
-  /** False again while the client reads a new roster or checkpoint. */
+  /**
+   * True while the client has read everything. Unlike `isSynced`, it is reset while a new roster or
+   * checkpoint is being read.
+   */
   #isCurrent = false
   #appendAtMs = 0
-  /** True while this client reads as its invitation. */
+  /** True while this client authenticates with its invitation instead of its own key. */
   #isGuest = false
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
@@ -119,12 +134,12 @@ export class LogSync {
     return this.#socket?.cause ?? this.refusal?.error
   }
 
-  /** Resolves when the tasks that wait now are done. */
+  /** Resolves when all currently queued tasks have finished. */
   get idle(): Promise<void> {
     return this.#tasks
   }
 
-  /** The request that asks for all that this device lacks. */
+  /** The `read` frame that requests everything this device is missing. */
   get readFrame(): Uint8Array {
     const { membership, device } = this.#options
     const { accessKey } = (this.#isGuest && membership.invitation) || membership.self
@@ -146,7 +161,7 @@ export class LogSync {
     this.#connection?.send(frame)
   }
 
-  /** Runs a task after the earlier ones. If it fails, the connection starts again. */
+  /** Queues a task. If the task fails, its connection is closed and reopened. */
   enqueue(task: () => Promise<unknown>, connection?: LogConnection): Promise<void> {
     this.#tasks = this.#tasks.then(async () => {
       try {
@@ -161,7 +176,10 @@ export class LogSync {
     return this.#tasks
   }
 
-  /** Sends the roster changes and edits that are due. `isUrgent`: appends pending updates at once. */
+  /**
+   * Sends the roster changes and edits that are due. With `isUrgent`, pending updates are appended
+   * immediately.
+   */
   sendDue(isUrgent = false): Promise<void> {
     const connection = this.#connection
     return connection ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection) : this.#tasks
@@ -240,7 +258,7 @@ export class LogSync {
     this.#readProblem = this.refusal = undefined
     if (page.votes.length > 0) {
       this.#isDisputed = false
-      this.#appendAtMs = 0 // The checkpoint may have made room.
+      this.#appendAtMs = 0 // The checkpoint may have freed space.
     }
     this.#options.apply(updates)
     if (!page.isLast) return connection.send(this.readFrame)
@@ -268,14 +286,16 @@ export class LogSync {
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
     else if (membership.invitation === undefined) throw new SyncFailure(payload[0] ? 'removed' : 'refused')
     else {
-      // Another tab may have used the invitation, so the client's own key gets a second try.
+      // Another tab may have used the invitation already, so try the client's own key once more.
       if (this.#isGuest) membership.invitation = undefined
       this.#isGuest = !this.#isGuest
     }
     connection.send(this.readFrame)
   }
 
-  /** Gives the edge the roster entries that it lacks: those of a new document, or those that it has lost. */
+  /**
+   * Uploads the roster entries that the edge lacks, because the document is new or the edge has lost data.
+   */
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
     for (const entry of this.#options.membership.roster.entries.slice(version)) {
       const result = await connection.append(entry)
@@ -305,7 +325,10 @@ export class LogSync {
     this.schedule()
   }
 
-  /** Resolves to true if the roster or the log has changed. The edge then sends a page. */
+  /**
+   * Appends the next roster change. Resolves to true if the roster or the log has changed, in which case the
+   * edge sends a page.
+   */
   async #changeRoster(connection: LogConnection): Promise<boolean> {
     const { membership, device, dateMs } = this.#options
     const append = (entry: LogEntry) => connection.append(entry, undefined, device.position.seq + 1)
@@ -317,7 +340,7 @@ export class LogSync {
     for (const task of this.rosterTasks) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
-      // A member that has left cannot read its own entry.
+      // A member that has left loses read access, so it must apply its own entry locally.
       if (entry && result === 'ok' && entry.kind === 'leave') await membership.add([encodeLogEntry(entry)])
       else if (isChange(result)) return true
       else if (result !== undefined) task.reject(refusalOf(result))
@@ -357,12 +380,12 @@ export class LogSync {
     this.#setAlarm(this.#options.time.nowMs() + waitMs, () => this.connect())
   }
 
-  #setAlarm(atMs: number, ring: () => void): void {
+  #setAlarm(atMs: number, run: () => void): void {
     if (this.#isClosed) return
     this.#alarm?.cancel()
     this.#alarm = this.#options.time.setAlarm(atMs, () => {
       this.#alarm = undefined
-      ring()
+      run()
     })
   }
 }
@@ -375,8 +398,8 @@ function problemOf(error: unknown): DocumentProblem | undefined {
 
 function refusalOf(result: RequestResult): WaypostError {
   if (result === 'quota')
-    return new WaypostError(result, 'the edge cannot store the change of members, because a quota is used up')
+    return new WaypostError(result, 'the edge cannot store the membership change, because a quota is used up')
   return result === 'over-quota'
     ? new WaypostError('too-large', 'the document is full', { hint: 'Raise DOCUMENT_BYTES_MAX at the edge.' })
-    : new WaypostError('not-allowed', 'the edge refused the change of members')
+    : new WaypostError('not-allowed', 'the edge refused the membership change')
 }

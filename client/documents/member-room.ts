@@ -1,16 +1,18 @@
-// A hidden room in which members that edit together meet. So they have direct links when the edge goes away, and know each other's rights.
+// A hidden room for the members who are editing a document at the same time. It gives them direct links that
+// survive an edge outage, and tells them each other's rights.
 //
-// A tab that leaves the room still counts as a member while we are linked to it, because it may only have lost the edge. On a closed edge it
-// may also have lost its access. There it only counts until we are in the room ourselves and see that it is missing.
+// A peer that leaves the room may only have lost its connection to the edge, so it still counts as a member
+// while our link to it is up. On a closed edge, its access may have been revoked instead. There it only
+// counts as a member while we are disconnected from the room ourselves and cannot tell the difference.
 
 import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { openHolder } from '../connections/index.ts'
 import { type Endpoint, hostOf, nowMs, type SelectiveRoom, setAlarm, type Waypost } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
-/** A newcomer connects to this many members. Updates travel on from there. */
+/** A newcomer connects to this many members, which forward updates to the rest. */
 const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
@@ -18,24 +20,24 @@ export async function joinMemberRoom(
   waypost: Waypost,
   { membership, log }: Replica,
   name: string,
-  changed: (tab: Endpoint, isMember: boolean) => void,
+  changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
   const members = new Map<string, Endpoint>()
   const { links } = hostOf(waypost, 'documents')
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
   const forgetDeparted = () => {
-    for (const tab of departed.values()) {
-      if (links.of(tab)?.isReachable && (isInterrupted || tab.access === undefined)) continue
-      departed.delete(tab.connectionId)
-      changed(tab, false)
+    for (const endpoint of departed.values()) {
+      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) continue
+      departed.delete(endpoint.connectionId)
+      changed(endpoint, false)
     }
   }
-  const hold = (tab: Endpoint): unknown => holder.hold(tab, () => room.connect(tab))
+  const hold = (endpoint: Endpoint): unknown => holder.hold(endpoint, () => room.connect(endpoint))
   const holder = await openHolder(waypost, {
-    changed: (tab, state) => {
-      // A timer, unlike a microtask, lets the frames arrive that would end the link's silence.
-      if (state === 'failed') setAlarm(nowMs(), () => members.has(tab.connectionId) && hold(tab))
+    changed: (endpoint, state) => {
+      // Use a timer rather than a microtask, so that frames already on their way can revive the link first.
+      if (state === 'failed') setAlarm(nowMs(), () => members.has(endpoint.connectionId) && hold(endpoint))
     },
     leastUseful: ([oldest]) => oldest,
   })
@@ -47,7 +49,8 @@ export async function joinMemberRoom(
       await log.idle
       if (!room.has(member)) return false
       const { id, connectionId } = member
-      // The roster is checked for each message, because a newcomer can be here before its entry.
+      // Report non-members too: a newcomer can arrive before its roster entry, so the roster is checked per
+      // message.
       departed.delete(connectionId)
       changed(member, true)
       const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
@@ -55,20 +58,21 @@ export async function joinMemberRoom(
       return isMember
     },
     joined: () => {
-      for (const tab of [...members.values()].slice(-LINKS_MAX)) hold(tab)
+      for (const endpoint of [...members.values()].slice(-LINKS_MAX)) hold(endpoint)
     },
-    memberLeft: (tab) => {
-      members.delete(tab.connectionId)
-      departed.set(tab.connectionId, tab)
+    memberLeft: (endpoint) => {
+      members.delete(endpoint.connectionId)
+      departed.set(endpoint.connectionId, endpoint)
       forgetDeparted()
     },
     interrupted: (isNow) => {
       isInterrupted = isNow
       forgetDeparted()
     },
-    // The edge refused the room for good, so nothing would tell us of a revoked member. Updates still go through the log.
+    // Without the room we would not learn about revoked members, so stop trusting all of them. Updates still
+    // go through the log.
     closed: () => {
-      for (const tab of [...members.values(), ...departed.values()]) changed(tab, false)
+      for (const endpoint of [...members.values(), ...departed.values()]) changed(endpoint, false)
     },
   })
   return () => {

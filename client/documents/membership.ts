@@ -1,10 +1,13 @@
-// This client's place in a document: the verified roster, the keys that it can open, and the roster entries that it signs.
+// This client's membership in a document: the verified roster, the keys it can decrypt, and the roster
+// entries it signs.
 //
-// Only the edge puts roster entries in order. A member can sign two entries for one version and give one of them to a peer, so an entry
-// from a peer is provisional until the edge confirms it. A removal is final at once, because only an admin can sign one.
+// Only the edge decides the order of roster entries. A member could sign two entries for the same version and
+// give one of them to a peer, so an entry from a peer is provisional until the edge confirms it. A removal is
+// final immediately, because only an admin can sign one.
 
 import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { concat, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, type MemberKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
@@ -14,23 +17,27 @@ import {
   encodeLogEntry,
   encodeMemberRecord,
   type LogEntry,
-  NO_BYTES,
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import {
-  DOCUMENT_MEMBERS_MAX,
-  INVITATION_LIFETIME_MS,
-  KEPT_ENTRIES_MAX,
-} from '../../protocol/documents/limits.ts'
+import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
 import type { DeviceLog } from './device-log.ts'
+
+/**
+ * How many entries of removed members one removal can retain. The rest become void, and the remaining writers
+ * append their content again.
+ */
+const RETAINED_ENTRIES_MAX = 8_192
 
 /** The id of a document, and the keys that open it. */
 export interface DocumentAccess {
   readonly id: Uint8Array
   readonly self: MemberKeys
-  /** Set if this client can create the document. The users of a password share one slot, which is no admin. */
+  /**
+   * Set if this client may create the document. All users of a password share one slot, which has no admin
+   * rights.
+   */
   readonly creation?: { readonly salt: Uint8Array; readonly role: DocumentRole }
   readonly invitation?: MemberKeys
 }
@@ -39,14 +46,14 @@ export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
   readonly self: MemberKeys
-  /** Undefined after the edge has refused it. */
+  /** The invitation that this client can join with. Cleared once the edge has refused it. */
   invitation: MemberKeys | undefined
-  /** By epoch. */
+  /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
   onChange = () => {}
   readonly #suite: Suite
   readonly #device: DeviceLog
-  /** The slot and the epoch for which the keys were opened. */
+  /** The slot and epoch for which `epochs` was last decrypted. */
   #opened = ''
   /** The newest version that the edge has confirmed to this device. */
   #confirmed = 0
@@ -73,12 +80,15 @@ export class Membership {
     return this.roster.slots[0]?.role === 'write'
   }
 
-  /** The keys of the present epoch. */
+  /** The keys of the current epoch. */
   get keys(): EpochKeys | undefined {
     return this.epochs[this.roster.epoch]
   }
 
-  /** Takes the entries from this device, which were verified before. Without any, it creates the document. */
+  /**
+   * Loads the stored roster entries, which were verified when they arrived. Creates the document if there are
+   * none.
+   */
   async load(stored: readonly Uint8Array[], creation: DocumentAccess['creation']): Promise<void> {
     for (const entry of await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))) {
       const change = this.roster.check(entry)
@@ -87,13 +97,16 @@ export class Membership {
     const confirmed = (await this.#device.loadConfirmedHash()) ?? ZERO_HASH
     this.#confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
     if (this.roster.version > 0 || creation === undefined) return
-    // The content has nothing random, so all devices create the same entry.
+    // The entry's content is deterministic, so every device creates the same one.
     const record = encodeMemberRecord(await memberRecord(this.#suite, this.self))
     const body = concat([Uint8Array.of(ROLES.indexOf(creation.role)), record, creation.salt])
     await this.add([encodeLogEntry(await this.sign('create', body))])
   }
 
-  /** Resolves to false if an entry is forged, is not allowed, or differs from the one that this client has in its place. */
+  /**
+   * Verifies and applies roster entries. Resolves to false if an entry is forged, is not allowed, or conflicts
+   * with one that this client already has.
+   */
   async add(entries: readonly Uint8Array[], isAllowed?: (entry: LogEntry) => boolean): Promise<boolean> {
     const { roster, signatures } = this
     const before = roster.version
@@ -133,7 +146,7 @@ export class Membership {
     this.#opened = name
   }
 
-  /** Edits of one tab form a hash chain, so the last signature covers them all. */
+  /** Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them. */
   async sign(kind: EntryKind, body: Uint8Array, { schema = 0, signer = this.self } = {}): Promise<LogEntry> {
     const { roster } = this
     const isEdit = kind === 'edit' || kind === 'largeEdit'
@@ -149,7 +162,8 @@ export class Membership {
     return entry
   }
 
-  // Each method below resolves to the entry that makes its change, or to undefined if the roster has the change.
+  // Each method below resolves to the entry that makes its change, or to undefined if there is nothing to
+  // change.
 
   async invite(guest: MemberKeys, role: DocumentRole, nowMs: number): Promise<LogEntry | undefined> {
     if (this.roster.slots.some(({ id }) => equalBytes(id, guest.id))) return undefined
@@ -157,7 +171,7 @@ export class Membership {
     if (this.roster.active.length >= DOCUMENT_MEMBERS_MAX)
       throw new WaypostError(
         'too-large',
-        `a document has at most ${DOCUMENT_MEMBERS_MAX} members and links`,
+        `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`,
         {
           hint: 'Remove one first.',
         },
@@ -191,7 +205,10 @@ export class Membership {
     return this.sign('leave', NO_BYTES)
   }
 
-  /** Removes a member or an invitation, and makes new keys. Without an id: makes new keys if a member has left. */
+  /**
+   * Removes a member or an invitation and rotates the keys. Without an id, it only rotates the keys, and only
+   * if a member has left.
+   */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
     const target = id && roster.find(id)
@@ -199,22 +216,22 @@ export class Membership {
     const old = this.#adminKeys()
     const { active } = roster
     const members = roster.members.filter((slot) => slot !== target).map(({ number }) => number)
-    // An admin knows the keys of its links, so they end with it.
+    // An admin knows the keys of the invitations it created, so they are cancelled along with it.
     const isValid = ({ invitation }: RosterSlot) =>
       !invitation ||
       (members.includes(invitation.by) && nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
     const staying = active.filter((slot) => slot !== target && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
-    // Harmful entries are not kept. So they become void, also for devices that come later.
+    // Do not list harmful entries as retained. That makes them void for devices that join later, too.
     this.#device.dropHarmful()
-    const kept = this.#device.rows
+    const retained = this.#device.rows
       .flatMap(({ sources, update }) => (update.length > 0 ? sources : []))
       .filter((source) => !members.includes(source.signer) && !roster.isVoid(source))
-      .slice(0, KEPT_ENTRIES_MAX)
+      .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey))
     const to = new Writer().u16(ended.length)
     for (const { number } of ended) to.u16(number)
-    to.u16(kept.length).bytes(concat(kept.map(({ hash }) => hash)))
+    to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
     to.bytes(await keys.seal('previous key', old.readKey))
     to.bytes(concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot)))))
     return this.sign('remove', to.done())

@@ -1,9 +1,9 @@
-// The open documents of one client. Gives each replica the client's storage, sockets and links.
+// Tracks a client's open documents, and connects each replica to the client's storage, sockets and links.
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DAY_MS } from '../../protocol/documents/limits.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import {
   type CallOptions,
   type EdgeAccess,
@@ -29,7 +29,7 @@ interface OpenDocument {
 
 export interface CatalogueNote {
   readonly name?: string
-  /** Of a document with a password. */
+  /** Set for a password-protected document. */
   readonly seed?: Uint8Array
   readonly schema: number
   readonly bytes: number
@@ -52,23 +52,25 @@ export class OpenDocuments {
 
   private constructor(host: FeatureHost) {
     this.host = host
-    host.onPeer((tab, isConnected) => {
-      this.#connected[isConnected ? 'add' : 'delete'](tab)
-      for (const { links } of this.#open.values()) links?.peerChanged(tab, isConnected)
+    host.onPeer((endpoint, isConnected) => {
+      this.#connected[isConnected ? 'add' : 'delete'](endpoint)
+      for (const { links } of this.#open.values()) links?.peerChanged(endpoint, isConnected)
     })
     host.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) links?.receive(from, bytes)
     })
     host.onClose(() => Promise.all([...this.#open.keys()].map((each) => each.close())))
     host.signal.addEventListener('abort', () => clearTimeout(this.syncTimer))
-    // A hidden page may never run again.
+    // Flush when the page is hidden, because it may never run again.
     const flush = () => {
       for (const { replica } of this.#open.values()) if (document.hidden) void replica.log.sendDue(true)
     }
     globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
   }
 
-  /** A document has one log, so it stays at the first edge when rooms fail over. */
+  /**
+   * A document's log lives on one edge, so documents always use the first edge, even when rooms fail over.
+   */
   get edge(): EdgeAccess {
     return this.host.edges.named[0] as EdgeAccess
   }
@@ -77,7 +79,10 @@ export class OpenDocuments {
     return [...this.#open.values()].some((each) => each.name === name)
   }
 
-  /** Notes an opened document for the catalogue, which loads later. This needs no network and no lock. */
+  /**
+   * Stores a note that the document was opened, which is merged into the catalogue later. This needs neither
+   * the network nor a lock.
+   */
   note({ id }: DocumentAccess, note: CatalogueNote): void {
     const idText = toBase64url(id)
     const rows = new Map<string, Uint8Array>()
@@ -87,7 +92,7 @@ export class OpenDocuments {
     this.host.storage.commit(rows).catch(() => {})
   }
 
-  /** Resolves to a replica that is not connected. */
+  /** Loads a replica from storage without connecting it. */
   load(access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite, storage, dropped } = this.host
     const name = toBase64url(access.id)
@@ -98,16 +103,19 @@ export class OpenDocuments {
       time: REAL_TIME,
       dateMs: wallClockMs,
       random: Math.random,
-      makeRoom: () => this.#makeRoom(name),
+      freeStorage: () => this.#freeStorage(name),
       connect: (listener: SocketListener) => openLogSocket(this.edge, name, listener),
-      // A hostile edit can make an observer throw. That must not end a Node process.
+      // A malicious edit can make an observer throw, which must not crash a Node process.
       // biome-ignore lint/suspicious/noConsole: Node has no reportError
       failed: (error: unknown) => (globalThis.reportError ?? console.error)(error),
     }
     return Replica.open(ports, access, options)
   }
 
-  /** Connects a replica to the edge. Waits for the edge only if this device does not know that the client is a member. */
+  /**
+   * Connects a replica to the edge. Waits for the edge only if the stored roster does not list this client as
+   * a member.
+   */
   async connect(
     access: DocumentAccess,
     replica: Replica,
@@ -122,7 +130,7 @@ export class OpenDocuments {
     })
     this.#open.set(document, opened)
     replica.onChange = () => {
-      opened.links?.meetOthers()
+      opened.links?.joinRoomIfShared()
       document.report()
     }
     try {
@@ -137,25 +145,25 @@ export class OpenDocuments {
     return document
   }
 
-  /** Lets an open document sync with tabs and peers. */
+  /** Starts syncing an open document with other tabs and with peers. */
   async link(document: SyncedDocument, waypost: Waypost): Promise<void> {
     const opened = this.#open.get(document)
     if (opened === undefined) return
     opened.links = await PeerLinks.open(waypost, opened.replica)
     if (!this.#open.has(document)) return opened.links?.close()
-    for (const tab of this.#connected) opened.links?.peerChanged(tab, true)
-    opened.links?.meetOthers()
+    for (const endpoint of this.#connected) opened.links?.peerChanged(endpoint, true)
+    opened.links?.joinRoomIfShared()
   }
 
-  /** Deletes the logs of closed documents that the edge has in full. */
-  async #makeRoom(own: string): Promise<boolean> {
+  /** Frees storage by deleting the logs of closed documents that have no unsent edits. */
+  async #freeStorage(except: string): Promise<boolean> {
     const { storage } = this.host
     const nameIn = ([key]: readonly [string, unknown]) => key.split('/')[1] ?? ''
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(nameIn))
     const names = new Set((await storage.list(FOLDERS.roster)).map(nameIn))
     let hasDeleted = false
     for (const name of names) {
-      if (name === own || unsent.has(name) || this.isOpen(name)) continue
+      if (name === except || unsent.has(name) || this.isOpen(name)) continue
       const rows = await storage.list(`${FOLDERS.log}${name}/`)
       await storage.commit(new Map(rows.map(([key]) => [key, undefined])))
       hasDeleted ||= rows.length > 0
@@ -171,9 +179,9 @@ async function join(document: SyncedDocument, limits?: CallOptions): Promise<voi
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',
-      'this link does not let this identity in. It may be used, cancelled or expired',
+      'this URL does not grant access to this identity. The invitation may be used, cancelled or expired',
       {
-        hint: 'Ask an admin for a new invitation. A document with a password opens by name and password.',
+        hint: 'Ask an admin for a new invitation. Open a password-protected document by its name and password.',
       },
     )
 }

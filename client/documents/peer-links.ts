@@ -1,7 +1,8 @@
-// Carries the messages of peer-sync.ts: to other tabs by BroadcastChannel, and to members by links.
+// The transport for peer-sync.ts: a BroadcastChannel to other tabs, and links to other members.
 //
-// A link only proves a peer's id. What else we know of the peer comes from the members' room (member-room.ts). Its name is derived from the
-// document's key, so a peer that is there knows the password, and a closed edge states its rights there.
+// A link only proves a peer's id. Everything else we know about the peer comes from the members' room
+// (member-room.ts). The room's name is derived from the document's key, so a peer in that room must know the
+// password, and a closed edge reports the peer's rights there.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -16,12 +17,14 @@ export class PeerLinks {
   readonly #waypost: Waypost
   readonly #host: FeatureHost
   readonly #replica: Replica
-  /** By connection id. */
+  /** Linked peers, by connection id. */
   readonly #peers = new Map<string, SyncPeer>()
-  /** Names the document in messages and in its room. Present and removed members can derive it. */
+  /**
+   * Identifies the document in messages and names its room. Both current and removed members can derive it.
+   */
   readonly #tag: Uint8Array
   readonly #tabs: BroadcastChannel | undefined
-  /** By connection id: the tabs that the members' room has shown, and that still count as members. */
+  /** The peers from the members' room that still count as members, by connection id. */
   readonly #members = new Map<string, Endpoint>()
   #leaveRoom: Promise<(() => void) | undefined> | undefined
 
@@ -52,33 +55,40 @@ export class PeerLinks {
     replica.peers.add(peer)
   }
 
-  peerChanged(tab: Endpoint, isConnected: boolean): void {
-    const known = this.#peers.get(tab.connectionId)
+  peerChanged(endpoint: Endpoint, isConnected: boolean): void {
+    const known = this.#peers.get(endpoint.connectionId)
     if (known !== undefined) this.#replica.peers.remove(known)
-    this.#peers.delete(tab.connectionId)
+    this.#peers.delete(endpoint.connectionId)
     if (!isConnected) return
-    // The log at the edge has every edit too, and the peers compare their states when they are linked again.
+    // A failed send is harmless: the log gets every edit too, and peers compare their states when they
+    // reconnect.
     const send = (message: Uint8Array) =>
-      void this.#host.send(tab, concat([this.#tag, message])).catch(() => {})
-    const peer = { name: tab.connectionId, id: parsePeerId(tab.id), denied: () => this.#deniedTo(tab), send }
-    this.#peers.set(tab.connectionId, peer)
+      void this.#host.send(endpoint, concat([this.#tag, message])).catch(() => {})
+    const peer = {
+      name: endpoint.connectionId,
+      id: parsePeerId(endpoint.id),
+      denied: () => this.#deniedTo(endpoint),
+      send,
+    }
+    this.#peers.set(endpoint.connectionId, peer)
     this.#replica.peers.add(peer)
   }
 
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     const member = this.#members.get(connectionId)
     if (member?.id === id) return member.access?.denied ?? 0
-    // Any message would let a stranger test guesses of the password. On an open edge, the roster alone decides about other documents.
+    // Send strangers nothing, because any message would let them test password guesses. On an open edge, a
+    // document without a password is protected by its roster alone.
     return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
   }
 
-  /** The tab has entered the members' room, has other rights now, or no longer counts as a member. */
-  #memberChanged(tab: Endpoint, isMember: boolean): void {
-    const peer = this.#peers.get(tab.connectionId)
-    if (isMember) this.#members.set(tab.connectionId, tab)
-    else this.#members.delete(tab.connectionId)
-    if (!isMember) this.#replica.presence.remove((sender) => sender === tab.connectionId)
-    // We have ignored what it sent so far.
+  /** Called when a peer enters the members' room, its rights change, or it stops counting as a member. */
+  #memberChanged(endpoint: Endpoint, isMember: boolean): void {
+    const peer = this.#peers.get(endpoint.connectionId)
+    if (isMember) this.#members.set(endpoint.connectionId, endpoint)
+    else this.#members.delete(endpoint.connectionId)
+    if (!isMember) this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
+    // Restart the exchange, because we have ignored the peer's messages so far.
     else if (peer !== undefined) this.#replica.peers.greet(peer)
   }
 
@@ -88,8 +98,8 @@ export class PeerLinks {
       this.#replica.receiveFromPeer(peer, bytes.subarray(this.#tag.length))
   }
 
-  /** Joins the room once another client has the document open. */
-  meetOthers(): void {
+  /** Joins the members' room once another client has the document open. */
+  joinRoomIfShared(): void {
     if (this.#replica.others === 0 || !this.#host.links.canConnect) return
     this.#leaveRoom ??= import('./member-room.ts')
       .then((code) =>
@@ -97,10 +107,10 @@ export class PeerLinks {
           this.#waypost,
           this.#replica,
           toBase64url(this.#tag).slice(0, 22),
-          (tab, isMember) => this.#memberChanged(tab, isMember),
+          (endpoint, isMember) => this.#memberChanged(endpoint, isMember),
         ),
       )
-      // The code did not load. Updates go through the edge, and the next change imports it again.
+      // The module failed to load. Updates still go through the edge, and the next change retries the import.
       .catch(() => {
         this.#leaveRoom = undefined
         return undefined

@@ -1,9 +1,11 @@
-// Syncs a document without the edge: with the other tabs of this identity, and with linked members while either side has lost the edge.
-// Two peers exchange Yjs state vectors, send what the other lacks, and then pass on each update.
+// Syncs a document without the edge: always with this identity's other tabs, and with linked members while
+// either side is disconnected from the edge. Two peers exchange Yjs state vectors, send each other what is
+// missing, and then forward every new update.
 //
-// The receiver applies the rules of the edge, because the sender may be a modified client: an update needs a writer's role and the right
-// `send`, and awareness needs the right `presence`. A roster entry needs what the edge asks of the socket that
-// brings it. Strangers get no message at all. peer-links.ts decides who is one.
+// The sender may be a modified client, so the receiver enforces the same rules as the edge: an update
+// requires a writer's role and the `send` right, and awareness requires the `presence` right. A roster entry
+// requires the same rights as it would at the edge. Peers that peer-links.ts considers strangers are
+// sent nothing.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -16,9 +18,12 @@ import type { DocumentPresence } from './presence.ts'
 import { attempt } from './updates.ts'
 
 export interface SyncPeer {
-  /** The connection id. All other tabs together are one peer, with an empty name. */
+  /**
+   * The peer's connection id. All other tabs of this identity are treated as a single peer with an empty
+   * name.
+   */
   readonly name: string
-  /** The bytes of the PeerId, which the link has proven. */
+  /** The peer's id, as authenticated by the link. */
   readonly id: Uint8Array
   /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while it is a stranger. */
   denied(): number | undefined
@@ -29,7 +34,7 @@ export interface PeerSyncOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
   readonly presence: DocumentPresence
-  /** Returns false if the document has own edits that this client may not append. */
+  /** Returns false if the document has local edits that this client is not allowed to append. */
   mayShare(): boolean
   /** Returns the date, by which invitations expire. */
   dateMs(): number
@@ -38,16 +43,16 @@ export interface PeerSyncOptions {
 }
 
 type Message =
-  | { kind: 'hello' | 'answer'; version: number; isAway: boolean; stateVector: Uint8Array }
+  | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
   | { kind: 'update' | 'awareness'; epoch: number; roster: Uint8Array[]; sealed: Uint8Array }
 
 interface PeerState {
-  /** Of the peer's roster. Undefined until the peer has said that it has the document open. */
+  /** The version of the peer's roster. Undefined until the peer reports that it has the document open. */
   version?: number
-  isAway?: boolean
+  isOffline?: boolean
 }
 
-/** May throw in place of returning false. */
+/** Returns false or throws if the message is malformed. */
 function isWellFormed(message: Message): boolean {
   return 'stateVector' in message
     ? Number.isInteger(message.version) && Y.decodeStateVector(message.stateVector).size >= 0
@@ -61,20 +66,20 @@ const EMPTY_UPDATE = Uint8Array.of(0, 0)
 export class PeerSync {
   readonly #options: PeerSyncOptions
   readonly #peers = new Map<SyncPeer, PeerState>()
-  #isAway = false
+  #isOffline = false
 
   constructor(options: PeerSyncOptions) {
     this.#options = options
   }
 
-  /** True if an update has a receiver. */
+  /** True if there is at least one peer to forward updates to. */
   get isActive(): boolean {
     return this.#receivers.length > 0
   }
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isAway || peer.name === '') this.greet(peer)
+    if (this.#isOffline || peer.name === '') this.greet(peer)
   }
 
   remove(peer: SyncPeer): void {
@@ -82,13 +87,16 @@ export class PeerSync {
     this.#options.presence.remove((sender) => sender === peer.name)
   }
 
-  setAway(isAway: boolean): void {
-    if (this.#isAway === isAway) return
-    this.#isAway = isAway
+  setOffline(isOffline: boolean): void {
+    if (this.#isOffline === isOffline) return
+    this.#isOffline = isOffline
     for (const peer of this.#peers.keys()) if (peer.name !== '') this.greet(peer)
   }
 
-  /** Each tab has its own socket, so tabs get no updates from the edge. They get no awareness, because no event says that a tab has died. */
+  /**
+   * Forwards an update or an awareness state. Updates from the edge are not forwarded to other tabs, which
+   * have their own sockets. Tabs get no awareness either, because we could not tell when a tab has died.
+   */
   async forward(
     kind: 'update' | 'awareness',
     content: Uint8Array,
@@ -107,9 +115,9 @@ export class PeerSync {
     const message = decodeCbor(bytes)[0] as Message
     if (!attempt(() => isWellFormed(message))) throw new WireError('bad-value')
     if ('stateVector' in message) {
-      Object.assign(state, { version: message.version, isAway: message.isAway })
+      Object.assign(state, { version: message.version, isOffline: message.isOffline })
       if (message.kind === 'hello') this.greet(peer, 'answer')
-      // Even an empty update brings the roster entries that the peer lacks.
+      // Send even an empty update, because it carries the roster entries that the peer lacks.
       const update = this.#options.mayShare() ? Y.encodeStateAsUpdate(doc, message.stateVector) : EMPTY_UPDATE
       await this.#send(peer, 'update', update)
       if (!this.#receivers.includes(peer)) presence.remove((sender) => sender === peer.name)
@@ -135,27 +143,31 @@ export class PeerSync {
   get #receivers(): SyncPeer[] {
     return [...this.#peers]
       .filter(
-        ([{ name }, { version, isAway }]) => version !== undefined && (name === '' || isAway || this.#isAway),
+        ([{ name }, { version, isOffline }]) =>
+          version !== undefined && (name === '' || isOffline || this.#isOffline),
       )
       .map(([peer]) => peer)
   }
 
-  /** The users of a password are not in the roster. Their key proves them. */
+  /** Users of a password are not listed in the roster. Knowing the key is their proof of membership. */
   #roleOf({ id, denied }: SyncPeer) {
     if (denied() === undefined) return undefined
     const { hasPassword, roster } = this.#options.membership
     return hasPassword ? 'write' : roster.find(id)?.role
   }
 
-  /** A `hello` makes both sides compare their states. */
+  /** Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch up. */
   greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
     if (this.#roleOf(peer) === undefined) return
     const { version } = membership.roster
-    this.#post(peer, { kind, version, isAway: this.#isAway, stateVector: Y.encodeStateVector(doc) })
+    this.#post(peer, { kind, version, isOffline: this.#isOffline, stateVector: Y.encodeStateVector(doc) })
   }
 
-  /** The peer also gets the roster entries that it lacks. They may hold its next key, or a removal. */
+  /**
+   * Sends content along with the roster entries that the peer lacks, which may contain its next key or a
+   * removal.
+   */
   async #send(peer: SyncPeer, kind: 'update' | 'awareness', content: Uint8Array): Promise<void> {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster

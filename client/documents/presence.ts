@@ -1,4 +1,5 @@
-// The awareness of a document. States are not renewed and do not time out. A state ends when its sender's socket or link closes.
+// A document's Yjs awareness. Unlike in y-protocols, states are not renewed and never time out: a state is
+// removed when its sender's socket or link closes.
 
 import {
   Awareness,
@@ -14,7 +15,7 @@ import type { Time } from '../core/index.ts'
 import { attempt } from './updates.ts'
 
 type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[]>>
-/** The address of a socket at the edge, or the connection id of a linked tab. */
+/** The address of a socket at the edge, or the connection id of a linked peer. */
 type Sender = number | string
 
 export class DocumentPresence {
@@ -44,7 +45,10 @@ export class DocumentPresence {
     applyAwarenessUpdate(this.awareness, update, [sender])
   }
 
-  /** This advances the state's clock. A client that has removed the state ignores the old clock. */
+  /**
+   * Resends the local state with a newer clock, because clients that have removed the state ignore the old
+   * clock.
+   */
   announce(): void {
     this.awareness.setLocalState(this.awareness.getLocalState())
   }
@@ -55,7 +59,7 @@ export class DocumentPresence {
   }
 }
 
-/** The first call runs at once. Further calls within the period run once, at its end. */
+/** Runs the first call immediately, and collapses further calls within the period into one at its end. */
 export function throttle(time: Time, periodMs: number, run: () => void): () => void {
   let nextAtMs = 0
   let isWaiting = false

@@ -1,33 +1,40 @@
-// Connects a Y.Doc to the log on this device, to the edge, and to peers. It knows no platform, so the simulator runs it too.
+// Connects a Y.Doc to the log on this device, to the edge, and to peers. It uses no platform APIs, so it also
+// runs in the simulator.
 //
-// A writer keeps live edits of others pending too. Its own edits may depend on them, and their author may never append them
-// (adoption.ts).
+// A local edit takes two paths. It goes to the other connected clients at once as a live frame, which is not
+// stored. It also becomes a pending update, which log-sync.ts appends to the log a little later.
+//
+// A writer also records other clients' live edits as pending, because its own edits may depend on them and
+// their author may never append them (adoption.ts).
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_SWEEP_MS, LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
+import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage, type Time } from '../core/index.ts'
 import { Adoption } from './adoption.ts'
 import { DeviceLog } from './device-log.ts'
-import { type KeptSocket, LogSync, type SocketListener } from './log-sync.ts'
+import { type LogSocket, LogSync, type SocketListener } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence, throttle } from './presence.ts'
 import { applyUpdates, attempt, Coverage, mergeInHalves } from './updates.ts'
 
+/** The average interval between sweep requests, across all clients of a document. */
+const DOCUMENT_SWEEP_MS = 15_000
+
 export interface ReplicaPorts {
   readonly suite: Suite
   readonly time: Time
-  /** Returns the date, by which invitations expire. */
+  /** Returns the current date, which is used to expire invitations. */
   dateMs(): number
   readonly storage: Storage
   random(): number
-  makeRoom(): Promise<boolean>
-  connect(listener: SocketListener): KeptSocket
-  /** An observer of the application threw, or this code has a bug. */
+  freeStorage(): Promise<boolean>
+  connect(listener: SocketListener): LogSocket
+  /** Called when one of the application's observers throws, or on an internal error. */
   failed(error: unknown): void
   dropped(reason: string): void
 }
@@ -35,7 +42,7 @@ export interface ReplicaPorts {
 export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
-  /** Called if this device has nothing of the document. */
+  /** Returns the initial content. Called only if this device has no stored content for the document. */
   initial?(): Promise<Uint8Array>
 }
 
@@ -48,21 +55,24 @@ export class Replica {
   readonly peers: PeerSync
   /** The number of other sockets at the edge. */
   others = 0
-  /** True after a transaction could not end. Such a Y.Doc reports no further edits, so they are saved nowhere. Its content goes to no peer. */
+  /**
+   * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they cannot be
+   * saved, and its content is no longer sent to peers.
+   */
   isDamaged = false
   onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #adoption: Adoption
   readonly #unsent: Uint8Array[] = []
   readonly #sendEdits: () => void
-  /** Live frames have queues of their own, so that they wait for no request. */
+  /** Live frames have their own queues, so that they never wait behind a request to the log. */
   readonly #queues = { in: Promise.resolve(), out: Promise.resolve(), peers: Promise.resolve() }
-  /** Set while updates of others are applied. */
+  /** Where the updates being applied came from. Undefined outside of `#apply`. */
   #origin: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
   #isClosed = false
 
-  /** Resolves with the content of this device. `log.connect()` starts the sync. */
+  /** Opens the replica with the content stored on this device. Call `log.connect()` to start syncing. */
   static async open(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite } = ports
     const device = new DeviceLog({
@@ -121,7 +131,7 @@ export class Replica {
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
     device.onCommit = () => this.onChange()
-    // Others have dropped the states that were encrypted with the old key.
+    // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
     if (doc.store.clients.size > 0) device.addPending(Y.encodeStateAsUpdate(doc), 0)
     doc.on('update', this.#updated)
@@ -136,7 +146,7 @@ export class Replica {
     })
   }
 
-  /** Tells linked peers that this client leaves, and waits for the device. */
+  /** Tells linked peers that this client is leaving, and waits until the device has stored everything. */
   async close(): Promise<void> {
     this.doc.off('update', this.#updated)
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
@@ -151,17 +161,18 @@ export class Replica {
   }
 
   readonly #updated = (update: Uint8Array, origin: unknown): void => {
-    const isOwn = origin !== this
-    // Yjs tidies formats after the edits of others. A reader cannot append that, and it is no edit of the user.
-    if (isOwn && this.#origin !== undefined && !this.membership.isWriter) return
-    const from = isOwn ? undefined : this.#origin
-    if (isOwn && this.others > 0) {
+    const isLocal = origin !== this
+    // Yjs cleans up formatting after remote edits. That is not a user's edit, and a reader could not append
+    // it.
+    if (isLocal && this.#origin !== undefined && !this.membership.isWriter) return
+    const from = isLocal ? undefined : this.#origin
+    if (isLocal && this.others > 0) {
       this.#unsent.push(update)
       this.#sendEdits()
     }
-    if (this.peers.isActive && (!isOwn || this.log.mayAppend))
+    if (this.peers.isActive && (!isLocal || this.log.mayAppend))
       this.#enqueue('out', () => this.peers.forward('update', update, from))
-    if (isOwn) this.#addPending(update, 0)
+    if (isLocal) this.#addPending(update, 0)
   }
 
   readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
@@ -191,7 +202,10 @@ export class Replica {
     if (this.isDamaged) this.device.dropHarmful()
   }
 
-  /** An answer of a peer repeats all deletions. So an update becomes pending only if it is new, or waits for other updates. */
+  /**
+   * Applies an update that did not come from the log. A peer's reply repeats all deletions, so the update
+   * only becomes pending if it changes something or is waiting for other updates.
+   */
   #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
     const { doc } = this
     if (this.isDamaged) return
@@ -243,7 +257,7 @@ export class Replica {
       const { keys, isWriter } = this.membership
       return kind === 'edit' ? keys?.openLive(payload, isWriter) : keys?.open('awareness', payload)
     }
-    // The sender may have a new key, which this client is still reading.
+    // If decryption fails, retry once the log is idle: the sender may use a key that we are still reading.
     const content = (await open()) ?? (await this.log.idle.then(open))
     if (content === undefined) this.#ports.dropped('malformed')
     else if (kind === 'edit') this.#applyUnlogged(content, 'edge')
@@ -253,9 +267,9 @@ export class Replica {
   async #joined(others: number): Promise<void> {
     if (this.membership.keys === undefined) await this.log.idle
     this.others = others
-    this.peers.setAway(false)
+    this.peers.setOffline(false)
     this.presence.announce()
-    // The newcomer needs the edits that are not in the log yet, to show the next ones.
+    // Send the newcomer the edits that are not in the log yet, because later live edits depend on them.
     const pending = this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) this.#sendLive('edit', [pending])
     this.#sweepLater()
@@ -265,10 +279,13 @@ export class Replica {
   #lost(): void {
     this.others = 0
     this.presence.remove((sender) => typeof sender === 'number')
-    this.peers.setAway(true)
+    this.peers.setOffline(true)
   }
 
-  /** A socket can die without closing. The object sleeps, so a client must make it look. */
+  /**
+   * Schedules a sweep for dead sockets. A socket can die without closing, and a hibernating object only
+   * checks when a client asks it to.
+   */
   #sweepLater(): void {
     const { time, random } = this.#ports
     this.#sweepAlarm?.cancel()

@@ -3,6 +3,7 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { isPeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
@@ -14,15 +15,15 @@ import {
   type FeatureHost,
   Listeners,
   wallClockMs,
+  within,
 } from '../core/index.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
-import { within } from './deadline.ts'
-import { formatLink, parseLink } from './document-link.ts'
+import { formatLink, parseLink } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { Replica } from './replica.ts'
 
-/** `close()` waits this long for the edge to take the last edits. */
-const FAREWELL_MS = 1_000
+/** How long `close()` waits for the edge to store the last edits. */
+const CLOSE_FLUSH_MS = 1_000
 
 type Events = { status(document: SharedDocument): void; members(members: Member[]): void }
 
@@ -42,7 +43,7 @@ export class SyncedDocument implements SharedDocument {
   readonly #closed: () => void
   #reported: { status: string; version: number }
   #closing: Promise<void> | undefined
-  /** True after an edit that followed `close()`. Such edits are saved nowhere. */
+  /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
   #hasLateEdit = false
 
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, closed: () => void) {
@@ -83,7 +84,7 @@ export class SyncedDocument implements SharedDocument {
 
   readonly on: SharedDocument['on'] = (event, listener) => this.#listeners.add(event, listener)
 
-  /** Emits an event for each thing that has changed. */
+  /** Emits `members` and `status` events if anything has changed since the last call. */
   report(): void {
     const before = this.#reported
     this.#reported = this.#state
@@ -91,11 +92,11 @@ export class SyncedDocument implements SharedDocument {
     if (before.status !== this.#reported.status) this.#listeners.emit('status', this)
   }
 
-  /** Resolves when the condition holds after a change of status. */
-  async until(what: string, isSo: () => boolean, limits?: CallOptions): Promise<void> {
+  /** Resolves as soon as the condition holds. It is checked now and after every status change. */
+  async until(what: string, condition: () => boolean, limits?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const stop = this.on('status', () => isSo() && resolve())
-    if (isSo()) resolve()
+    const stop = this.on('status', () => condition() && resolve())
+    if (condition()) resolve()
     await this.#within(what, promise, limits).finally(stop)
   }
 
@@ -115,15 +116,13 @@ export class SyncedDocument implements SharedDocument {
 
   async #close(): Promise<void> {
     const { log } = this.#replica
-    await atMost(
-      FAREWELL_MS,
-      log.sendDue(true).then(() => log.idle),
-    )
+    const flushed = log.sendDue(true).then(() => log.idle)
+    await withDeadline(flushed, CLOSE_FLUSH_MS, () => {})
     this.doc.once('update', () => {
       this.#hasLateEdit = true
     })
     // If the device's storage hangs, `saved` stays `memory`.
-    await atMost(DEFAULT_TIMEOUT_MS - FAREWELL_MS, this.#replica.close())
+    await withDeadline(this.#replica.close(), DEFAULT_TIMEOUT_MS - CLOSE_FLUSH_MS, () => {})
     this.#closed()
   }
 
@@ -147,14 +146,14 @@ export class SyncedDocument implements SharedDocument {
     if (peerOrLink === self.id) return this.#change('remove', () => membership.leave(), options)
     const seed = parseLink(String(peerOrLink))?.seed
     if (seed === undefined && !isPeerId(peerOrLink))
-      throw new TypeError('remove: expected the id of a member, or a link from `invite`')
+      throw new TypeError('remove: expected the id of a member, or a URL from `invite`')
     const id = seed ? (await memberKeys(suite, seed)).id : parsePeerId(peerOrLink)
     let isFound = false
     const build = async () => {
       const entry = await membership.remove(id, wallClockMs())
       isFound ||= entry !== undefined
       if (isFound) return entry
-      throw new WaypostError('not-found', 'remove: this is no member and no unused link', {
+      throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
         hint: 'See `members.list()`.',
       })
     }
@@ -165,11 +164,11 @@ export class SyncedDocument implements SharedDocument {
     checkOptions(what, options, ['timeoutMs', 'signal'])
     const { log, membership } = this.#replica
     if (membership.hasPassword)
-      throw new TypeError(`${what}: a document with a password has no members. Open it without a password`)
+      throw new TypeError(`${what}: a password-protected document has no members. Open it without a password`)
     if (this.#closing) throw new WaypostError('closed', 'this document is closed', { hint: 'Open it again.' })
     if (this.role === undefined)
-      throw new WaypostError('not-allowed', `${what}: this client is no member`, {
-        hint: 'Ask for a new link.',
+      throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
+        hint: 'Ask an admin for a new invitation.',
       })
     if (log.refusal?.isPermanent) throw log.refusal.error
     const task = { ...Promise.withResolvers<void>(), build }
@@ -179,14 +178,25 @@ export class SyncedDocument implements SharedDocument {
   }
 
   #within(what: string, promise: Promise<void>, limits?: CallOptions): Promise<void> {
-    const cause = () => this.#replica.log.cause
-    return within(what, { ...limits, closed: this.#host.signal, cause }, () => promise)
+    return within(
+      what,
+      limitsOf(what, limits, this.#host, () => this.#replica),
+      () => promise,
+    )
   }
 }
 
-/** Resolves as the promise does, or after that time. */
-async function atMost(timeoutMs: number, promise: Promise<void>): Promise<void> {
-  let timer: ReturnType<typeof setTimeout> | undefined
-  const late = new Promise((resolve) => (timer = setTimeout(resolve, timeoutMs)))
-  await Promise.race([promise, late]).finally(() => clearTimeout(timer))
+/** Returns the limits of a call. Its timeout error says why the document is not connected, if that is known. */
+export function limitsOf(
+  what: string,
+  { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},
+  host: FeatureHost,
+  replica: () => Replica | undefined,
+) {
+  const late = () => {
+    const cause = replica()?.log.cause
+    const options = cause instanceof Error ? { cause, hint: cause.message } : {}
+    return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms`, options)
+  }
+  return { timeoutMs, signal, closed: host.signal, late }
 }

@@ -1,7 +1,12 @@
 // Yjs updates: applies and merges them, and tracks which insertions and deletions they contain.
 
 import * as Y from 'yjs'
-import { DELETED_DEPTH_MAX } from '../../protocol/documents/limits.ts'
+
+/**
+ * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively, and
+ * JavaScript engines overflow their stack at about 5,000 levels.
+ */
+const DELETED_DEPTH_MAX = 1_000
 
 /** Returns undefined if Yjs throws, which an update from a hostile writer can cause. */
 export function attempt<Result>(run: () => Result): Result | undefined {
@@ -12,7 +17,10 @@ export function attempt<Result>(run: () => Result): Result | undefined {
   }
 }
 
-/** Applies updates in one transaction. Skips those that Yjs refuses. Throws if an observer throws, or if the transaction cannot end. */
+/**
+ * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws or the
+ * transaction cannot finish.
+ */
 export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?: unknown): void {
   const apply = () => {
     for (const update of updates) attempt(() => Y.applyUpdate(doc, update))
@@ -21,8 +29,10 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
 }
 
 /**
- * Returns the content of a checkpoint. Equal updates give equal bytes on all platforms. With a transaction for each update they
- * would not, because versions of Yjs tidy formats differently. Returns undefined if the updates would damage a Y.Doc.
+ * Merges a log into the content of a checkpoint, or returns undefined if the updates would damage a Y.Doc.
+ *
+ * The same updates must produce the same bytes on every platform. That requires a single transaction, because
+ * Yjs versions differ in how they clean up formatting between transactions.
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
@@ -43,7 +53,7 @@ function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   return depth > DELETED_DEPTH_MAX
 }
 
-/** Returns each update that damages a Y.Doc which has the harmless ones before it. */
+/** Finds the updates that damage a Y.Doc when applied after the harmless updates before them. */
 export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const rest = [...updates]
   const harmful: Uint8Array[] = []
@@ -53,19 +63,22 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   return harmful
 }
 
-/** One call of `Y.mergeUpdates` takes quadratic time in the number of updates. */
+/** Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates. */
 export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
   if (updates.length <= 32) return Y.mergeUpdates(updates)
   const half = updates.length >> 1
   return Y.mergeUpdates([mergeInHalves(updates.slice(0, half)), mergeInHalves(updates.slice(half))])
 }
 
-/** Sorted, and no two touch. */
+/** Sorted ranges that neither overlap nor touch. */
 type Ranges = [from: number, to: number][]
 
-/** The clocks that updates insert and delete. */
+/**
+ * The ranges of Yjs clocks that a set of updates inserts and deletes. Used to check whether one set contains
+ * another.
+ */
 export class Coverage {
-  /** By Yjs client id. Deletions are under the negative id, minus one. */
+  /** Ranges by Yjs client id. A client's deletions are stored under `-id - 1`. */
   readonly #ranges = new Map<number, Ranges>()
 
   /** Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would damage a Y.Doc. */
@@ -80,7 +93,7 @@ export class Coverage {
     return coverage
   }
 
-  /** A Yjs state vector of the insertions that have no gap before them. */
+  /** A Yjs state vector that covers each client's insertions up to the first gap. */
   get stateVector(): Uint8Array {
     const clocks = new Map<number, number>()
     for (const [client, [first]] of this.#ranges)
@@ -123,12 +136,12 @@ function firstReaching(ranges: Ranges, clock: number): number {
   return firstIndex(ranges.length, (index) => (ranges[index]?.[1] ?? 0) >= clock)
 }
 
-/** A binary search. Returns the length if the condition holds nowhere. */
-function firstIndex(length: number, isSo: (index: number) => boolean): number {
+/** Binary search for the first index at which the condition holds. Returns `length` if there is none. */
+function firstIndex(length: number, condition: (index: number) => boolean): number {
   let [low, high] = [0, length]
   while (low < high) {
     const middle = (low + high) >> 1
-    if (isSo(middle)) high = middle
+    if (condition(middle)) high = middle
     else low = middle + 1
   }
   return low

@@ -1,39 +1,202 @@
-// Reads envelopes from this client's mailbox. Each message is decrypted, stored, and deleted from the mailbox. Only then the application
-// receives it.
+// Processes the envelopes that arrive from this client's mailbox. Each message is decrypted, stored and
+// acknowledged before the application receives it. It is deleted from storage once the application has
+// handled it, so a crash in between causes a redelivery rather than a loss.
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { Queue } from '../../protocol/core/base/queue.ts'
+import { concat } from '../../protocol/core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { MailDrop } from '../../protocol/mail/crypto/drops.ts'
-import {
-  MAIL_HANDLING_MAX,
-  MAIL_INBOX_BYTES_MAX,
-  MAIL_INBOX_MESSAGES_MAX,
-} from '../../protocol/mail/device-limits.ts'
 import { type MailPart, type MailReceipt, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
+import {
+  MAIL_INBOX_BYTES_MAX,
+  MAIL_MESSAGE_BYTES_MAX,
+  MAIL_PARTIALS_OF_PEER_MAX,
+  MAIL_PARTS_MAX,
+} from '../../protocol/mail/limits.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
-import { wallClockMs } from '../core/index.ts'
-import { deviceAddress } from './address.ts'
+import { type Storage, wallClockMs } from '../core/index.ts'
 import type { MessageOutlet } from './channel-router.ts'
-import { Inbox, type InboxMessage } from './inbox.ts'
-import { Reassembly } from './reassembly.ts'
+import { deviceAddress } from './devices.ts'
 import type { MailState } from './state.ts'
-import { type Changes, IN, numbered, numberOf, packIn, unpackIn } from './storage.ts'
+import {
+  type Changes,
+  IN,
+  type InRecord,
+  numbered,
+  numberOf,
+  PART,
+  packIn,
+  partName,
+  unpackIn,
+} from './storage.ts'
+
+const MAIL_PARTIALS_MAX = 16
+/**
+ * Maximum number and total size of messages that the application has not handled yet. Beyond either, the
+ * client stops reading, and envelopes wait in the mailbox, which holds ten times as many.
+ */
+const MAIL_INBOX_MESSAGES_MAX = 1_000
+/** Maximum number of envelopes that are decrypted and stored in one commit. */
+const MAIL_HANDLING_MAX = 64
+
+// Reassembles messages that arrive in several parts. The parts are in storage, and only their indexes and
+// sizes are in memory. The number of incomplete messages is limited, both per peer and in total.
+
+interface IncompleteMessage {
+  readonly from: string
+  /** Sizes of the parts, by index. */
+  readonly sizes: Map<number, number>
+}
+
+class Reassembly {
+  readonly #storage: Storage
+  /** Keyed by peer and message id, oldest first. */
+  readonly #messages = new Map<string, IncompleteMessage>()
+
+  constructor(storage: Storage) {
+    this.#storage = storage
+  }
+
+  async restore(): Promise<void> {
+    for (const [name, bytes] of await this.#storage.list(PART)) {
+      const [from = '', id = '', index] = name.slice(PART.length).split('/')
+      this.#at(from, id).sizes.set(Number(index), bytes.length)
+    }
+  }
+
+  /**
+   * Adds a part to the commit. Returns the whole message if it is now complete, or the reason if a message
+   * was dropped.
+   */
+  async add(from: PeerId, part: MailPart, changes: Changes): Promise<Uint8Array | DropReason | undefined> {
+    const { index, count, bytes } = part
+    const id = toBase64url(part.id)
+    if (count > MAIL_PARTS_MAX) return 'too-large'
+    const { sizes } = this.#at(from, id)
+    sizes.set(index, bytes.length)
+    if ([...sizes.values()].reduce((sum, size) => sum + size, 0) > MAIL_MESSAGE_BYTES_MAX) {
+      this.#delete(`${from}/${id}`, changes)
+      return 'too-large'
+    }
+    changes.set(partName(from, id, index), bytes.slice())
+    const indices = Array.from({ length: count }, (_, i) => i)
+    if (!indices.every((i) => sizes.has(i))) return this.#deleteTooMany(from, changes)
+    const parts = await Promise.all(
+      indices.map((i) => {
+        const name = partName(from, id, i)
+        return changes.get(name) ?? this.#storage.get(name)
+      }),
+    )
+    this.#delete(`${from}/${id}`, changes)
+    // If the storage lost a part, the message cannot be completed any more.
+    return parts.every((part) => part !== undefined) ? concat(parts) : 'malformed'
+  }
+
+  #at(from: string, id: string): IncompleteMessage {
+    const key = `${from}/${id}`
+    const message = this.#messages.get(key) ?? { from, sizes: new Map() }
+    this.#messages.set(key, message)
+    return message
+  }
+
+  #deleteTooMany(from: PeerId, changes: Changes): DropReason | undefined {
+    const ofPeer = [...this.#messages].filter(([, message]) => message.from === from)
+    const isTooManyOfPeer = ofPeer.length > MAIL_PARTIALS_OF_PEER_MAX
+    if (!isTooManyOfPeer && this.#messages.size <= MAIL_PARTIALS_MAX) return undefined
+    const [oldest] = isTooManyOfPeer ? ofPeer : this.#messages
+    if (oldest !== undefined) this.#delete(oldest[0], changes)
+    return 'too-much-held'
+  }
+
+  #delete(key: string, changes: Changes): void {
+    for (const index of this.#messages.get(key)?.sizes.keys() ?? [])
+      changes.set(`${PART}${key}/${index}`, undefined)
+    this.#messages.delete(key)
+  }
+}
+
+// Received messages that the application has not handled yet. They are delivered by priority, and in arrival
+// order within a priority.
+
+/**
+ * How many messages the application may be handling at once, so that handlers that never settle cannot drain
+ * the whole inbox.
+ */
+const HANDLING_MAX = 64
+
+export interface InboxMessage extends Omit<InRecord, 'from'> {
+  readonly from: PeerId
+  /** The number under which the message is stored. */
+  readonly order: number
+}
+
+export class Inbox {
+  /** One for each priority, the most urgent first. */
+  readonly #queues: readonly Queue<InboxMessage>[] = PRIORITIES.map(() => new Queue())
+  #waiting = 0
+  #handling = 0
+  #bytes = 0
+  #isDraining = false
+
+  get size(): number {
+    return this.#waiting + this.#handling
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  add(messages: readonly InboxMessage[]): void {
+    for (const message of messages) {
+      this.#queues[PRIORITIES.indexOf(message.priority)]?.push(message)
+      this.#waiting++
+      this.#bytes += message.data.length
+    }
+  }
+
+  /** Delivers messages for as long as `isReady` returns true, and continues each time a delivery settles. */
+  drain(isReady: () => boolean, deliver: (message: InboxMessage) => Promise<unknown> | undefined): void {
+    if (this.#isDraining) return
+    this.#isDraining = true
+    while (this.#handling < HANDLING_MAX && this.#waiting > 0 && isReady()) {
+      const message = this.#queues.find(({ length }) => length > 0)?.shift() as InboxMessage
+      this.#waiting--
+      this.#handling++
+      const finish = () => {
+        this.#handling--
+        this.#bytes -= message.data.length
+      }
+      const handled = deliver(message)
+      const settled = () => {
+        finish()
+        this.drain(isReady, deliver)
+      }
+      if (handled === undefined) finish()
+      else void handled.then(settled, settled)
+    }
+    this.#isDraining = false
+  }
+}
 
 export interface ReaderListener {
-  /** The contents of these envelopes are stored here. The mailbox can delete them. */
+  /** The contents of these envelopes have been committed, so the mailbox can delete them. */
   stored(envelopeIds: readonly Uint8Array[]): void
   receipt(from: PeerId, receipt: MailReceipt): void
   owesReceipts(to: PeerId): void
   dropped(reason: DropReason | MailDrop): void
-  /** Reading failed halfway, so the state in memory must be discarded. The envelopes are still in the mailbox. */
+  /**
+   * Reading failed partway, so the in-memory state must be discarded. The envelopes are still in the mailbox.
+   */
   broken(problem: unknown): void
 }
 
-/** Time between attempts to write to the storage. Meanwhile nothing is deleted from the mailbox. */
+/** The delay before a failed commit is retried. Nothing is deleted from the mailbox in the meantime. */
 const RETRY_MS = 2_000
-/** Messages that the application handled within this time are deleted together. */
+/** Deletions of handled messages are batched for this long. */
 const DELETE_TOGETHER_MS = 20
 
 interface FinishedMessage extends InboxMessage {
@@ -53,7 +216,7 @@ export class EnvelopeReader {
   readonly #listener: ReaderListener
   readonly #inbox = new Inbox()
   readonly #reassembly: Reassembly
-  /** Keys of the messages that are decrypted, but not given to the application yet. */
+  /** The keys of messages that have been decrypted but not yet delivered to the application. */
   readonly #waiting = new Set<string>()
   #envelopes: ReceivedEnvelope[] = []
   #isReading = false
@@ -97,7 +260,7 @@ export class EnvelopeReader {
     return this.#waiting.has(keyOf(from, id))
   }
 
-  /** Deletes handled messages first, so that they do not come again. */
+  /** Commits pending deletions, so that handled messages are not delivered again. */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#deleteHandled()
@@ -122,7 +285,9 @@ export class EnvelopeReader {
     )
   }
 
-  /** While the inbox is full, envelopes stay in the mailbox, which sends no more than a window of them. */
+  /**
+   * While the inbox is full we stop acknowledging, so the mailbox sends at most one more window of envelopes.
+   */
   get #hasRoom(): boolean {
     return this.#inbox.size < MAIL_INBOX_MESSAGES_MAX && this.#inbox.bytes < MAIL_INBOX_BYTES_MAX
   }
@@ -132,7 +297,7 @@ export class EnvelopeReader {
     while (this.#envelopes.length > 0 && this.#hasRoom && !this.#isClosed) {
       const envelopes = this.#envelopes.splice(0, MAIL_HANDLING_MAX)
       try {
-        await this.#state.inTurn(() => this.#readBatch(envelopes))
+        await this.#state.exclusively(() => this.#readBatch(envelopes))
       } catch (problem) {
         return this.#listener.broken(problem)
       }
@@ -157,8 +322,9 @@ export class EnvelopeReader {
   }
 
   /**
-   * Resolves to false if the commit failed, which the status shows. An empty commit is made too, because it checks the fence: a former
-   * leader must not delete envelopes that it failed to decrypt only because its keys are stale.
+   * Resolves to false if the commit failed, which the status reports. Empty commits are made too, because
+   * they check the fence: a former leader must not acknowledge envelopes that it failed to decrypt only
+   * because its keys are stale.
    */
   #commit(changes: Changes): Promise<boolean> {
     return this.#state.storage.commit(changes).then(
@@ -169,22 +335,23 @@ export class EnvelopeReader {
 
   async #open(received: ReceivedEnvelope, batch: Batch): Promise<void> {
     const state = this.#state
-    const me = { id: state.me.id, prekeys: state.prekeys, correspondences: state.correspondences }
+    const me = { id: state.me.id, prekeys: state.prekeys, sessionRecords: state.sessionRecords }
     const opened = await openEnvelope(state.suite, me, received.envelope.slice(), wallClockMs())
     if (opened.kind === 'drop') {
-      // `replayed`: it was read before, and the mailbox did not hear that it could delete it.
+      // A replay is normal: we read the envelope before, but our acknowledgement was lost.
       if (opened.reason !== 'replayed') this.#listener.dropped(opened.reason)
       return
     }
     const from = peerIdText(opened.from)
     const content = tryDecodeContent(opened.content)
-    const address = deviceAddress(from, peerIdText(opened.correspondence.mailbox ?? opened.from))
-    if (!state.has(address) && !state.makesRoom(batch.changes)) return this.#listener.dropped('too-much-held')
+    const address = deviceAddress(from, peerIdText(opened.sessionRecord.mailbox ?? opened.from))
+    if (!state.has(address) && !state.makeRoom(batch.changes)) return this.#listener.dropped('too-much-held')
     const peer = state.peer(address)
-    const card = content?.card?.slice() ?? peer.card
+    const accessKey = content?.accessKey?.slice() ?? peer.accessKey
     state.setPrekeys(opened.prekeys, batch.changes)
-    state.setPeer(address, { ...peer, correspondence: opened.correspondence, card }, batch.changes)
-    // The session goes on, so that mail works again after an unblock. The peer gets no receipt.
+    state.setPeer(address, { ...peer, sessionRecord: opened.sessionRecord, accessKey }, batch.changes)
+    // The session has been advanced above, so that mail works again after an unblock. A blocked peer gets no
+    // receipt.
     if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')
     if (content === undefined) return this.#listener.dropped('malformed')
     for (const receipt of content.receipts ?? [])
@@ -199,7 +366,7 @@ export class EnvelopeReader {
 
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
     this.#addDelivered(message.from, message.id, batch)
-    if (!this.#state.ids.add(message.from, message.id)) return // A link brought it before, or it came twice.
+    if (!this.#state.ids.add(message.from, message.id)) return // A duplicate, by link or by mail.
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
     batch.changes.set(numbered(IN, order), packIn(message))
@@ -213,7 +380,7 @@ export class EnvelopeReader {
     batch: Batch,
   ): Promise<void> {
     const [id, { sentAtMs }] = [part.id.slice(), part]
-    if (this.#state.ids.has(from, id)) return this.#addDelivered(from, id, batch) // A link brought it whole.
+    if (this.#state.ids.has(from, id)) return this.#addDelivered(from, id, batch) // It has already arrived in full.
     const data = await this.#reassembly.add(from, part, batch.changes)
     if (data === undefined) return
     if (typeof data === 'string') return this.#listener.dropped(data)
@@ -234,10 +401,13 @@ export class EnvelopeReader {
   async #deleteHandled(): Promise<void> {
     const handled = this.#handled
     this.#handled = []
-    if (handled.length > 0) await this.#state.inTurn(() => this.#delete(handled))
+    if (handled.length > 0) await this.#state.exclusively(() => this.#delete(handled))
   }
 
-  /** If the storage fails, the deletion is tried again. If the client ends before, the next run delivers the messages again. */
+  /**
+   * Deletes handled messages, retrying if storage fails. If the client closes first, its next run delivers
+   * them again.
+   */
   async #delete(messages: readonly FinishedMessage[]): Promise<void> {
     const changes: Changes = new Map()
     for (const { order, from, id, state } of messages) {

@@ -1,4 +1,4 @@
-// Mail as a feature: delivers messages to peers that are away.
+// The mail feature, which delivers messages to peers that are offline.
 
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
@@ -9,12 +9,15 @@ export type { MailStatus }
 
 declare module '../core/index.ts' {
   interface FeatureStatus {
-    /** Undefined if the identity is not kept. */
+    /** Undefined unless the identity is persistent. */
     readonly mail?: MailStatus
   }
 }
 
-/** Only a kept identity has mail, because peers could not answer another one. Its mailbox opens at once: messages may be in it. */
+/**
+ * Starts mail if the identity is persistent, since peers could not reply to a temporary one. The mailbox is
+ * opened right away, because messages may be waiting in it.
+ */
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
   if (!host.isPersistent) return
@@ -30,7 +33,7 @@ export async function openMail(waypost: Waypost): Promise<void> {
   }
 }
 
-/** Resolves to the id by which the edge knows the mailbox of this device. */
+/** Resolves to the id by which the edge identifies this device's mailbox. */
 export async function deviceOf(waypost: Waypost): Promise<string> {
   const { openDeviceId } = await import('./mail.ts')
   return peerIdText(await openDeviceId(hostOf(waypost, 'mail')))

@@ -1,4 +1,5 @@
-// Gets what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each envelope.
+// Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each
+// envelope.
 
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
@@ -8,7 +9,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
-import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
+import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   accessMac,
   dayOf,
@@ -19,7 +20,7 @@ import {
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
 import { nowMs, solveChallenge, wallClockMs } from '../core/index.ts'
-import { type DeviceAddress, splitAddress } from './address.ts'
+import { type DeviceAddress, splitAddress } from './devices.ts'
 import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import type { MailState } from './state.ts'
@@ -51,35 +52,37 @@ export class MailboxAccess {
     this.#challengesOf(api).delete(mailbox)
   }
 
-  /** Returns undefined if the session with the peer needs no prekeys. */
+  /**
+   * Fetches and verifies a device's prekeys. Returns undefined if an existing session makes them unnecessary.
+   */
   async fetchBundle(
     to: DeviceAddress,
   ): Promise<Bundle | undefined | 'no-mailbox' | 'later' | 'unreachable' | WaypostError> {
-    const { correspondence } = this.#state.peer(to)
-    if (!needsBundle(correspondence, wallClockMs())) return undefined
+    const { sessionRecord } = this.#state.peer(to)
+    if (!needsBundle(sessionRecord, wallClockMs())) return undefined
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
       const answer = await this.#draw(api, to)
       if (answer.kind === 'refused') {
         if (answer.reason === 'no-such-mailbox') continue
         if (answer.reason === 'quota')
-          return new WaypostError('quota', 'the edge gives no prekeys, because a quota is used up')
+          return new WaypostError('quota', 'the edge cannot hand out prekeys, because a quota is used up')
         return 'unreachable'
       }
       this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: nowMs() })
-      if (answer.bundle === undefined) return 'later' // The mailbox is new. Its owner publishes prekeys next.
-      const bundle = await readBundle(this.#state.suite, answer.bundle, correspondence.peer, wallClockMs())
+      if (answer.bundle === undefined) return 'later' // A new mailbox, whose owner is about to publish.
+      const bundle = await readBundle(this.#state.suite, answer.bundle, sessionRecord.peer, wallClockMs())
       return bundle.kind === 'bundle' ? bundle : invalidPrekeys(splitAddress(to).peer, bundle.reason)
     }
-    return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an edge that does not answer now.
+    return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
   }
 
-  /** A mailbox that many senders ask wants work for a one-time prekey. */
+  /** Requests a bundle, and repeats the request with a proof of work if the mailbox asks for one. */
   async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) return answer
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
-    // The work fails if the client closes, or if the edge asks for too much. The outbox tries again later.
+    // This fails if the client closes or the difficulty is too high. The outbox then retries later.
     const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(() => undefined)
     if (proofOfWork === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
     return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`)
@@ -100,18 +103,21 @@ export class MailboxAccess {
     return challenges
   }
 
-  /** Returns the proof that this client may write to the mailbox, or for how many milliseconds none can be had. */
+  /**
+   * Returns a proof that this client may write to the mailbox, or the number of milliseconds to wait before
+   * retrying.
+   */
   async prove(
     api: MailboxApi,
     mailbox: DeviceAddress,
-    card: Uint8Array | undefined,
+    accessKey: Uint8Array | undefined,
     digest: Uint8Array,
   ): Promise<Proof | number | 'no-such-mailbox'> {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
-    if (card !== undefined) {
+    if (accessKey !== undefined) {
       const day = dayOf(wallClockMs())
-      return { kind: 'access', day, mac: await accessMac(hash, card, owner, day, digest) }
+      return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
     const challenge = await this.#challengeOf(api, mailbox)
     if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
@@ -139,7 +145,7 @@ function invalidPrekeys(peer: string, reason: PrekeyDrop): WaypostError {
   const clock = `this device's clock, which says ${new Date(wallClockMs()).toISOString()}`
   if (reason === 'too-early')
     return new WaypostError('not-allowed', `${problem} are more than a day ahead of ${clock}`, {
-      hint: "Correct the clock of this device or of the peer's.",
+      hint: "Correct the clock on this device or on the peer's.",
     })
   if (reason === 'expired')
     return new WaypostError('not-allowed', `${problem} have expired according to ${clock}`, {

@@ -1,17 +1,27 @@
-// Requests to mailboxes at one edge: puts messages, fetches prekeys, and publishes this client's own. Answers are values. A network
-// failure is one of them, because callers retry later instead of reporting it.
+// The HTTP requests to the mailboxes at one edge. Network failures are returned as values rather than thrown,
+// because callers retry them instead of reporting them.
 
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_ANSWER_BYTES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
-import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
-import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  encodePutRequest,
+  MAIL_REFUSALS,
+  type MailRefusal,
+  type PutRequest,
+} from '../../protocol/mail/frames.ts'
+import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import type { EdgeAccess, EdgeRequest } from '../core/index.ts'
-import { type DeviceAddress, splitAddress } from './address.ts'
+import { type DeviceAddress, splitAddress } from './devices.ts'
+
+/**
+ * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is
+ * treated as a failed request.
+ */
+const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
 
 export type PutAnswer =
   | { readonly kind: 'stored' }
@@ -39,8 +49,8 @@ export class MailboxApi {
   readonly #edge: EdgeAccess
   readonly #denied: (error: WaypostError) => void
   readonly #closing = new AbortController()
-  /** Requests for a peer's first device do not name it. This saves the edge a look-up. */
-  readonly #firstDevices = new Map<PeerId, PeerId | undefined>()
+  /** Each peer's first device. Requests for it omit the device id, which saves the edge a lookup. */
+  readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   #requests = new AbortController()
 
   /** `denied` is called when a closed edge or the application's `token()` refuses the user. */
@@ -53,7 +63,7 @@ export class MailboxApi {
     return this.#edge.url.origin
   }
 
-  /** Aborts requests under way. Another edge is asked then. */
+  /** Aborts the requests in flight, so that they can be retried at another edge. */
   abort(): void {
     this.#requests.abort()
     this.#requests = new AbortController()
@@ -64,8 +74,9 @@ export class MailboxApi {
   }
 
   /**
-   * Puts an envelope into a mailbox. The request says nothing of its sender, and has no content type: so browsers send no preflight.
-   * `envelopeId` is a hash that only an edge with the envelope can answer with.
+   * Puts an envelope into a mailbox. The request does not identify its sender, and has no content type so
+   * that browsers skip the CORS preflight. The response must echo `envelopeId`, which shows that it came from
+   * a server that received the envelope.
    */
   async put(mailbox: DeviceAddress, request: PutRequest, envelopeId: Uint8Array): Promise<PutAnswer> {
     const body = encodePutRequest(request)
@@ -106,7 +117,7 @@ export class MailboxApi {
   async getDevices(peer: PeerId): Promise<readonly PeerId[] | undefined> {
     const { devices, first } = (await this.#request(peer, 'devices'))?.body ?? {}
     if (!Array.isArray(devices)) return undefined
-    if (this.#firstDevices.size >= MAIL_PEERS_MAX) this.#firstDevices.clear()
+
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )
@@ -117,13 +128,15 @@ export class MailboxApi {
     return valid.slice(0, MAIL_DEVICES_MAX)
   }
 
-  /** Publishes prekeys of this client's mailbox. Resolves to the problem if the edge does not have them. */
+  /** Publishes this client's prekeys. Resolves to a description of the problem if that fails. */
   publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<string | undefined> {
     const headers = { 'Content-Type': 'application/octet-stream' }
     return this.#update(owner, 'prekeys', { headers, body: publication as Uint8Array<ArrayBuffer> })
   }
 
-  /** Sets the access keys of this client's mailbox. Resolves to the problem if the edge does not have them. */
+  /**
+   * Sets the access keys of this client's mailbox. Resolves to a description of the problem if that fails.
+   */
   setAccessKeys(owner: DeviceAddress, keys: readonly Uint8Array[]): Promise<string | undefined> {
     const headers = { 'Content-Type': 'application/json' }
     const body = JSON.stringify({ keys: keys.map(toBase64url), strangers: true })
@@ -137,7 +150,7 @@ export class MailboxApi {
     return `${this.origin} answered with status ${answer.status}: ${errorOf(answer).message ?? 'no reason given'}`
   }
 
-  /** Returns undefined if no edge answers. */
+  /** Returns undefined if the edge does not send a valid response. */
   async #request(mailbox: DeviceAddress, path: string, init: EdgeRequest = {}): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
     const { peer, device } = splitAddress(mailbox)
@@ -146,7 +159,7 @@ export class MailboxApi {
     try {
       const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, { ...init, signal })
       const text = await readText(response)
-      // A captive portal answers with HTML. Then this throws.
+      // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const answer = { status: response.status, body }
       const { code, message } = errorOf(answer)
@@ -155,12 +168,12 @@ export class MailboxApi {
       return answer
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)
-      return undefined // All callers retry, and `status().online` shows that the edge does not answer.
+      return undefined // Callers retry, and `status().online` shows the outage.
     }
   }
 }
 
-/** Reads at most as much as a valid answer has. Throws a RangeError if there is more. */
+/** Reads a response body. Throws a RangeError if it is larger than any valid response. */
 async function readText(response: Response): Promise<string> {
   const reader = response.body?.getReader()
   const decoder = new TextDecoder()
@@ -169,9 +182,9 @@ async function readText(response: Response): Promise<string> {
     const { done, value } = await reader.read()
     if (done) break
     bytes += value.length
-    if (bytes > MAIL_ANSWER_BYTES_MAX) {
+    if (bytes > MAIL_RESPONSE_BYTES_MAX) {
       await reader.cancel()
-      throw new RangeError(`the answer has more than ${MAIL_ANSWER_BYTES_MAX} bytes`)
+      throw new RangeError(`the response is larger than ${MAIL_RESPONSE_BYTES_MAX} bytes`)
     }
     text += decoder.decode(value, { stream: true })
   }
@@ -185,7 +198,7 @@ function errorOf(answer: Answer | undefined): Answer['body'] {
 function refusalOf(answer: Answer | undefined): MailRefusal | 'unreachable' {
   if (answer === undefined) return 'unreachable'
   const { code } = errorOf(answer)
-  if (typeof code === 'string' && Object.hasOwn(MAIL_REFUSAL, code)) return code as MailRefusal
+  if (MAIL_REFUSALS.includes(code as MailRefusal)) return code as MailRefusal
   return answer.status >= 500 || answer.status === 429 ? 'internal' : 'malformed'
 }
 

@@ -2,7 +2,7 @@
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { SocketState } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { mailSubprotocols } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MailboxClientMachine } from '../../protocol/mail/mailbox-client/machine.ts'
 import type {
   MailboxClientEffect,

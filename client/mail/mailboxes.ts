@@ -1,15 +1,13 @@
-// This client's mailboxes: one at each edge that the application named, all open at once. An envelope may lie at one edge only. If
-// it lies at two, the client reads it once and deletes both copies.
+// This client's mailboxes: one at each edge that the application named, all open at the same time. An
+// envelope is usually stored at only one edge. If it is at two, the client reads it once and deletes both
+// copies.
 
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import {
-  MAIL_DEVICE_REFRESH_MS,
-  MAIL_RETRY_BASE_MS,
-  MAIL_RETRY_MAX_MS,
-} from '../../protocol/mail/device-limits.ts'
+import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
 import { type Alarm, type EdgeAccess, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
@@ -17,24 +15,28 @@ import { MailboxConnection } from './mailbox-connection.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
 
+/** How often a device that stays connected tells the edge that it is still in use. */
+const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
+
 /**
- * `open`: others can leave messages in it, and they arrive at once. `superseded`: the identity has too many devices, and a new one evicted this one.
+ * `open` means that other peers can leave messages, which arrive immediately. `superseded` means that the
+ * identity has too many devices, and a new one has evicted this one.
  */
 export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
 export interface MailboxesListener {
-  /** The edge in use refuses the user. */
+  /** Called when the current edge refuses the user. */
   denied(error: WaypostError): void
-  /** The mailbox at the edge in use opened. */
+  /** Called when the mailbox at the current edge connects. */
   opened(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
 }
 
-/** Where messages for other peers can be put now. */
+/** The edges at which other peers' mailboxes can be reached right now. */
 export interface MailServers {
-  /** The best first. */
+  /** In order of preference. */
   readonly apis: readonly MailboxApi[]
-  /** True if no other edge is known where the peer may have its mailbox. */
+  /** False if some edge is unreachable, so a peer's mailbox may be at an edge that is not listed. */
   readonly areAll: boolean
 }
 
@@ -50,11 +52,11 @@ interface Mailbox {
   readonly api: MailboxApi
   readonly connection: MailboxConnection
   readonly prekeys: PrekeyPublisher
-  /** Why its prekeys are not published, or why it has no connection. */
+  /** Why the mailbox is disconnected, or why its prekeys are not published. */
   problem?: unknown
   nextPublication?: Alarm
   isConnected: boolean
-  /** True when others can write to it: it is connected, and its prekeys are published. */
+  /** True when the mailbox is connected and its prekeys are published, so other peers can write to it. */
   isOpen: boolean
   ended: 'superseded' | 'failed' | undefined
 }
@@ -74,7 +76,7 @@ export class Mailboxes {
     this.#listener = listener
   }
 
-  /** Of the mailbox at the edge in use. */
+  /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
     const { isOpen, ended } = this.#current
     return ended ?? (isOpen ? 'open' : 'connecting')
@@ -103,7 +105,7 @@ export class Mailboxes {
     for (const { connection } of this.#mailboxes.values()) connection.dispatch({ kind: 'networkChanged' })
   }
 
-  /** Requests to edges that are not in use any more are repeated at the one that is. */
+  /** Aborts requests to the other edges, so that they are retried at the current one. */
   edgeMoved(): void {
     if (this.#isClosed) return
     for (const mailbox of this.#mailboxes.values()) if (mailbox !== this.#current) mailbox.api.abort()
@@ -111,7 +113,7 @@ export class Mailboxes {
     this.networkChanged()
   }
 
-  /** Deletes envelopes that are stored on this device. */
+  /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them. */
   delete(ids: readonly Uint8Array[]): void {
     for (const { connection } of this.#mailboxes.values()) {
       const own = ids.filter((id) => connection.holds(id))
@@ -129,7 +131,10 @@ export class Mailboxes {
     }
   }
 
-  /** Setting the access keys again keeps this device in the edge's list. A failure is harmless, because entries last for a month. */
+  /**
+   * Sets the access keys again, which keeps this device in the edge's device list. A failure is harmless,
+   * because entries last a month.
+   */
   #refresh(): void {
     const { address, access } = this.#mailState
     for (const { api, isOpen } of this.#mailboxes.values())
@@ -141,7 +146,7 @@ export class Mailboxes {
     return this.#at((working[0] ?? named[0]) as EdgeAccess)
   }
 
-  /** An edge that the client learnt of gets a mailbox when it is first used, and keeps it. */
+  /** An edge that the client discovered gets a mailbox when it is first used, and keeps it afterwards. */
   #addMissing(): void {
     const { working, named } = this.#host.edges
     for (const edge of [...named, ...working]) this.#at(edge)
@@ -201,8 +206,11 @@ export class Mailboxes {
     })
   }
 
-  /** New senders cannot write to a mailbox without prekeys, so it does not count as open until they are published. */
-  async #publish(mailbox: Mailbox, prekeysLeft: number, retryMs = MAIL_RETRY_BASE_MS): Promise<void> {
+  /**
+   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until then, because new
+   * senders cannot write to it.
+   */
+  async #publish(mailbox: Mailbox, prekeysLeft: number, retries = 0): Promise<void> {
     mailbox.isConnected = true
     mailbox.nextPublication?.cancel()
     const problem = await mailbox.prekeys.publish(prekeysLeft).catch((problem: unknown) => problem)
@@ -211,8 +219,11 @@ export class Mailboxes {
     mailbox.isOpen = problem === undefined
     mailbox.nextPublication?.cancel()
     if (mailbox.isOpen) return
-    const retry = () => void this.#publish(mailbox, prekeysLeft, Math.min(retryMs * 2, MAIL_RETRY_MAX_MS))
-    mailbox.nextPublication = setAlarm(nowMs() + retryMs, retry)
+    const retry = () => void this.#publish(mailbox, prekeysLeft, retries + 1)
+    mailbox.nextPublication = setAlarm(
+      nowMs() + backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS),
+      retry,
+    )
   }
 }
 

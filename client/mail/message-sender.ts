@@ -1,25 +1,30 @@
-// Follows each outgoing message until a link or a mailbox has it, and keeps messages in order across these two paths.
+// Tracks each outgoing message until a link or a mailbox has it, and keeps messages in order across the two
+// paths.
 //
-// A message to a connected peer takes the link, while the outbox holds a copy back. The copy is released to the mailbox when the peer
-// leaves, or when the link stalls. The peer drops whichever copy arrives second. The outbox is that of the leading tab, so a follower
-// hands its messages over, and does so again whenever another tab is elected.
+// A message to a connected peer is sent over the link, while the outbox holds back a copy. That copy is
+// released to the mailbox if the peer leaves or the link stalls, and the peer drops whichever copy arrives
+// second. Only the leading tab has an outbox, so a follower hands its messages over, and does so again
+// whenever a new leader is elected.
 //
-// Each path keeps the order by itself, but a link is faster than a mailbox. So while the peer has not read a message that only the mailbox
-// carries, later messages of that priority stay off the link. They take it when the `read` receipt arrives, or else follow by mail.
-// That includes mail from before a reload, which the storage lists. A peer with several devices gets everything by mail, because a link reaches
-// only one of them, and the others would have no order between what links brought and what came later as copies.
+// Each path preserves order on its own, but a link is faster than a mailbox. So while the peer has an unread
+// message that only the mailbox carries, later messages of that priority stay off the link. They use the link
+// once the `read` receipt arrives, and otherwise follow by mail. Unread mail from before a reload counts too,
+// and is listed in storage.
+//
+// A peer with several devices gets everything by mail. A link reaches only one device, and the others could
+// not order the copies they receive later against other mail.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   MAIL_LINK_STALL_MS,
   MAIL_MESSAGE_BYTES_MAX,
-  MAIL_OUTBOX_BYTES_MAX,
-  MAIL_OUTBOX_MESSAGES_MAX,
   MAIL_PEERS_MAX,
-} from '../../protocol/mail/device-limits.ts'
-import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+  MAIL_TTL_MS,
+} from '../../protocol/mail/limits.ts'
 import type { OutboxFailure } from '../../protocol/mail/outbox.ts'
 import {
   type Alarm,
@@ -32,16 +37,25 @@ import {
   wallClockMs,
 } from '../core/index.ts'
 import type { OutgoingMessage } from './channel-router.ts'
-import type { DeviceDirectory } from './device-directory.ts'
+import type { DeviceDirectory } from './devices.ts'
 import type { Outbox } from './outbox.ts'
 import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'
 import type { MailedMessage, MailTabs } from './tabs.ts'
 
-/** The first message to a peer waits this long for the list of its devices. After that, it takes the link. */
+/**
+ * Maximum number and total size of messages in the outbox. Beyond either, sending fails with `queue-full`.
+ */
+const MAIL_OUTBOX_MESSAGES_MAX = 1_000
+const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
+
+/**
+ * How long the first message to a peer waits for that peer's device list before it is sent over the link
+ * anyway.
+ */
 const DEVICES_WAIT_MS = 2_000
 
-/** This tab's messages of one priority to one peer. */
-interface Line {
+/** The ordered flow of this tab's messages to one peer at one priority. */
+interface Flow {
   readonly key: string
   readonly to: PeerId
   /** Messages whose copy the outbox holds back, in order. */
@@ -50,19 +64,19 @@ interface Line {
   unread: Set<string>
   /** Messages that a link is trying to deliver. */
   readonly onLink: Set<string>
-  /** The peer's tab to which that link leads. */
+  /** The peer's connection id on that link. */
   tab: string | undefined
   /** Messages that wait for their turn on the link, in order. */
   readonly waiting: Map<string, MessageLink>
   stall: Alarm | undefined
-  /** Messages stay off the link until we know the peer's devices, and which earlier mail is unread. */
+  /** Messages stay off the link until we know the peer's devices and which earlier mail is unread. */
   state: 'new' | 'preparing' | 'ready'
 }
 
 interface Sending {
   readonly message: MailedMessage
-  /** Undefined for a message of another tab. */
-  readonly line: Line | undefined
+  /** Undefined if the message came from another tab. */
+  readonly flow: Flow | undefined
   readonly resolve: (receipt: Receipt) => void
   readonly reject: (error: WaypostError) => void
   /** Why the message cannot be mailed. It fails with this error unless the link delivers it. */
@@ -74,7 +88,7 @@ const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string]>> = 
   'no-mailbox': ['peer-unreachable', 'the peer is in no room with this client, and has no mailbox'],
   full: ['mailbox-full', "the peer's mailbox is full for messages of this priority"],
   quota: ['quota', 'the edge cannot store the message, because a quota is used up'],
-  refused: ['not-allowed', "the peer's mailbox refuses messages of this client"],
+  refused: ['not-allowed', "the peer's mailbox refuses messages from this client"],
   broken: ['storage-failed', 'the message could not be stored on this device'],
 }
 
@@ -82,14 +96,14 @@ export class MessageSender {
   readonly #tabs: MailTabs
   readonly #storage: Storage
   readonly #devices: DeviceDirectory
-  /** The keys of lines that have no unread mail from other runs. */
+  /** The keys of flows that are known to have no unread mail from earlier runs. */
   readonly #prepared = new Set<string>()
-  /** The latest messages that peers have read or refused. The storage may list them as unread for a moment longer. */
+  /** Messages that peers recently read or refused. Storage may list them as unread for a moment longer. */
   readonly #read = new Set<string>()
   readonly #sending = new Map<string, Sending>()
-  readonly #lines = new Map<string, Line>()
+  readonly #flows = new Map<string, Flow>()
   #outbox: Outbox | undefined
-  /** Why there is no outbox, here or in another tab. */
+  /** Why the outbox could not be opened. */
   #problem: unknown
   #isClosed = false
 
@@ -99,9 +113,9 @@ export class MessageSender {
     this.#tabs = tabs
   }
 
-  /** Number of messages in the outbox that this client did not send: those of other tabs, and of earlier runs. */
+  /** The number of messages in the outbox that came from other tabs or from earlier runs. */
   get inherited(): number {
-    return this.#outbox?.messageIds.filter((id) => this.#sending.get(id)?.line === undefined).length ?? 0
+    return this.#outbox?.messageIds.filter((id) => this.#sending.get(id)?.flow === undefined).length ?? 0
   }
 
   /** Resolves when a link or a mailbox has the message. */
@@ -111,7 +125,7 @@ export class MessageSender {
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
       if (link !== undefined) return { id, via: await link.send(message.ttlMs ?? MAIL_TTL_MS) }
-      const problem = `by mail a message holds at most ${MAIL_MESSAGE_BYTES_MAX} bytes; open a stream for more`
+      const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
       throw new WaypostError('too-large', problem)
     }
     const abort = () => {
@@ -122,41 +136,44 @@ export class MessageSender {
     signal?.addEventListener('abort', abort, { once: true })
     try {
       return await new Promise((resolve, reject) => {
-        const line = this.#lineOf(message)
-        this.#sending.set(id, { message, line, resolve, reject })
-        line.held.add(id)
+        const flow = this.#flowOf(message)
+        this.#sending.set(id, { message, flow, resolve, reject })
+        flow.held.add(id)
         if (link === undefined) return this.peerLeft(message.to)
-        line.waiting.set(id, link)
+        flow.waiting.set(id, link)
         this.#store(id)
-        if (line.state === 'new') void this.#prepare(line, message)
-        this.#advance(line)
+        if (flow.state === 'new') void this.#prepare(flow, message)
+        this.#advance(flow)
       })
     } finally {
       signal?.removeEventListener('abort', abort)
     }
   }
 
-  /** Rejects the messages that wait for a mailbox, because the edge refuses the user. */
+  /** Rejects the messages that are waiting for a mailbox, because the edge has refused the user. */
   denied(error: WaypostError): void {
-    for (const [id, { line }] of [...this.#sending]) {
-      if (line?.held.has(id)) continue
+    for (const [id, { flow }] of [...this.#sending]) {
+      if (flow?.held.has(id)) continue
       this.#cancel(id)
       this.#mailFailed(id, error)
     }
   }
 
-  /** Sends a message of another tab, and tells that tab the outcome. */
+  /** Sends a message on behalf of another tab, and reports the outcome to that tab. */
   sendForTab(message: MailedMessage): void {
     const id = toBase64url(message.id)
     if (this.#sending.has(id)) return
     const resolve = (outcome: Receipt) => this.#tabs.post({ kind: 'settled', id, outcome })
     const reject = ({ code, message, hint }: WaypostError) =>
       this.#tabs.post({ kind: 'settled', id, outcome: { code, message, hint } })
-    this.#sending.set(id, { message, line: undefined, resolve, reject })
+    this.#sending.set(id, { message, flow: undefined, resolve, reject })
     this.#store(id)
   }
 
-  /** Mails a message that a link delivered before we knew that the peer has more devices. Such copies may fill half of the outbox. */
+  /**
+   * Mails a copy of a message that a link delivered before we knew that the peer has more devices. Such
+   * copies may use at most half of the outbox.
+   */
   copyToDevices(message: MailedMessage): void {
     const outbox = this.#outbox
     if (outbox === undefined) return this.#tabs.post({ kind: 'copy', message })
@@ -166,11 +183,11 @@ export class MessageSender {
 
   /** Stops relying on the link: whatever it has not delivered goes to the mailbox. */
   peerLeft(peer: PeerId): void {
-    for (const line of [...this.#lines.values()]) {
-      if (line.to !== peer) continue
-      const abandoned = [...line.onLink]
-      line.onLink.clear()
-      this.#release(line)
+    for (const flow of [...this.#flows.values()]) {
+      if (flow.to !== peer) continue
+      const abandoned = [...flow.onLink]
+      flow.onLink.clear()
+      this.#release(flow)
       for (const id of abandoned) {
         const error = this.#sending.get(id)?.mailError
         if (error !== undefined) this.#fail(id, error)
@@ -179,21 +196,22 @@ export class MessageSender {
   }
 
   /** A message that the peer has read or refused no longer keeps later ones off the link. */
-  receiptCame({ to, id, state }: MailReceipt): void {
+  onReceipt({ to, id, state }: MailReceipt): void {
     if (state === 'delivered') return
     if (this.#read.size >= MAIL_PEERS_MAX) this.#read.clear()
     this.#read.add(`${to} ${id}`)
-    for (const line of [...this.#lines.values()]) {
-      if (line.to !== to || !line.unread.has(id)) continue
-      forgetBefore(line, id)
-      line.unread.delete(id)
-      this.#advance(line)
+    for (const flow of [...this.#flows.values()]) {
+      if (flow.to !== to || !flow.unread.has(id)) continue
+      forgetBefore(flow, id)
+      flow.unread.delete(id)
+      this.#advance(flow)
     }
   }
 
   /**
-   * Called whenever the leading tab changes, with the outbox if it is this one. `problem` says why this tab could not open the outbox.
-   * Messages that are not mailed yet are stored again, wherever the outbox is now.
+   * Called whenever the leader changes, with the outbox if this tab is the new leader. `problem` says why
+   * this tab could not open the outbox. Messages that have not been mailed yet are handed to the new outbox,
+   * wherever it is.
    */
   setOutbox(outbox: Outbox | undefined, problem?: unknown): void {
     this.#outbox = outbox
@@ -201,26 +219,26 @@ export class MessageSender {
     for (const id of [...this.#sending.keys()]) this.#store(id)
   }
 
-  /** Forgets the messages of other tabs, which hand them to the next leader themselves. */
+  /** Forgets other tabs' messages, since those tabs resend them to the next leader. */
   resigned(): void {
-    for (const [id, { line }] of this.#sending) if (line === undefined) this.#sending.delete(id)
+    for (const [id, { flow }] of this.#sending) if (flow === undefined) this.#sending.delete(id)
     this.setOutbox(undefined)
   }
 
   mailed(id: string): void {
-    const line = this.#sending.get(id)?.line
-    // Its receipt will stand for the earlier messages too.
-    if (line?.unread.has(id) && !line.onLink.has(id)) forgetBefore(line, id)
+    const flow = this.#sending.get(id)?.flow
+    // This message's receipt will imply that the earlier ones have been read too.
+    if (flow?.unread.has(id) && !flow.onLink.has(id)) forgetBefore(flow, id)
     this.#take(id)?.resolve({ id, via: 'mailbox' })
   }
 
   /** Returns false if this client did not send the message. */
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
-    const isOurs = this.#sending.get(id)?.line !== undefined
+    const isOurs = this.#sending.get(id)?.flow !== undefined
     const [code, message] = FAILURES[why]
-    // The message may be from an earlier run, and keep ours off the link.
-    for (const line of [...this.#lines.values()])
-      if (!isOurs && line.to === to && line.unread.delete(id)) this.#advance(line)
+    // The message may be from an earlier run, in which case it has been keeping ours off the link.
+    for (const flow of [...this.#flows.values()])
+      if (!isOurs && flow.to === to && flow.unread.delete(id)) this.#advance(flow)
     const options = cause === undefined ? {} : { cause }
     this.#mailFailed(
       id,
@@ -229,7 +247,7 @@ export class MessageSender {
     return isOurs
   }
 
-  /** The leading tab says what became of a message. */
+  /** Handles the leader's report on the outcome of one of this tab's messages. */
   settledByTab(id: string, outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>): void {
     if (!this.#sending.has(id)) return
     if ('via' in outcome) return this.mailed(id)
@@ -240,19 +258,19 @@ export class MessageSender {
   close(): void {
     this.#isClosed = true
     const message =
-      'closed before the message was delivered; it may still leave when this identity is used again'
-    for (const { line, reject } of this.#sending.values())
-      if (line !== undefined) reject(new WaypostError('closed', message))
+      'closed before the message was delivered; it may still be sent when this identity is used again'
+    for (const { flow, reject } of this.#sending.values())
+      if (flow !== undefined) reject(new WaypostError('closed', message))
     this.#sending.clear()
-    for (const { stall } of this.#lines.values()) stall?.cancel()
-    this.#lines.clear()
+    for (const { stall } of this.#flows.values()) stall?.cancel()
+    this.#flows.clear()
   }
 
   // ---- the link ------------------------------------------------------------------------------------------------
 
-  #lineOf({ to, priority }: MailedMessage): Line {
+  #flowOf({ to, priority }: MailedMessage): Flow {
     const key = `${priority} ${to}`
-    const line = this.#lines.get(key) ?? {
+    const flow = this.#flows.get(key) ?? {
       key,
       to,
       held: new Set(),
@@ -263,87 +281,88 @@ export class MessageSender {
       stall: undefined,
       state: this.#prepared.has(key) ? 'ready' : 'new',
     }
-    this.#lines.set(key, line)
-    return line
+    this.#flows.set(key, flow)
+    return flow
   }
 
-  async #prepare(line: Line, message: MailedMessage): Promise<void> {
-    line.state = 'preparing'
-    const patience = Promise.withResolvers<void>()
-    const alarm = setAlarm(nowMs() + DEVICES_WAIT_MS, patience.resolve)
-    await Promise.race([this.#devices.hasSeveral(line.to), patience.promise])
-    alarm.cancel()
-    // A storage that fails cannot mail anything either, and the status shows that.
+  async #prepare(flow: Flow, message: MailedMessage): Promise<void> {
+    flow.state = 'preparing'
+    await withDeadline(this.#devices.hasSeveral(flow.to), DEVICES_WAIT_MS, () => {})
+    // Ignore storage failures: nothing can be mailed then either, and the status reports the problem.
     const stored = await unreadMessages(this.#storage, message).catch(() => [])
     const earlier = stored.filter(
       ({ id, expiresAtMs }) =>
-        !this.#sending.has(id) && !this.#read.has(`${line.to} ${id}`) && expiresAtMs > wallClockMs(),
+        !this.#sending.has(id) && !this.#read.has(`${flow.to} ${id}`) && expiresAtMs > wallClockMs(),
     )
-    line.unread = new Set([...earlier.map(({ id }) => id), ...line.unread])
+    flow.unread = new Set([...earlier.map(({ id }) => id), ...flow.unread])
     if (this.#prepared.size >= MAIL_PEERS_MAX) this.#prepared.clear()
-    if (earlier.length === 0) this.#prepared.add(line.key)
-    line.state = 'ready'
-    this.#advance(line)
+    if (earlier.length === 0) this.#prepared.add(flow.key)
+    flow.state = 'ready'
+    this.#advance(flow)
   }
 
-  #needsMail({ to }: Line): boolean {
+  #needsMail({ to }: Flow): boolean {
     return this.#problem === undefined && this.#devices.isKnownToHaveSeveral(to) === true
   }
 
-  /** Gives waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while any message is held. */
-  #advance(line: Line): void {
-    if (this.#lines.get(line.key) !== line) return
-    const [next] = line.waiting.values()
-    // After a reload or a crash, the link to the new tab would overtake whatever is stuck on the link to the old one.
-    if (next !== undefined && line.onLink.size > 0 && next.tab() !== line.tab) return this.peerLeft(line.to)
-    if (next !== undefined && this.#needsMail(line)) return this.#release(line)
-    if (next !== undefined && line.state === 'ready' && [...line.unread].every((id) => line.onLink.has(id)))
-      for (const [id, link] of line.waiting) void this.#sendByLink(line, id, link)
-    if (line.held.size > 0) line.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(line))
-    else cancelStall(line)
-    if (line.held.size + line.unread.size + line.onLink.size === 0) this.#lines.delete(line.key)
+  /**
+   * Moves waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while
+   * any message is held.
+   */
+  #advance(flow: Flow): void {
+    if (this.#flows.get(flow.key) !== flow) return
+    const [next] = flow.waiting.values()
+    // If the peer has reloaded or crashed, its new link would overtake whatever is stuck on the old one.
+    if (next !== undefined && flow.onLink.size > 0 && next.tab() !== flow.tab) return this.peerLeft(flow.to)
+    if (next !== undefined && this.#needsMail(flow)) return this.#release(flow)
+    if (next !== undefined && flow.state === 'ready' && [...flow.unread].every((id) => flow.onLink.has(id)))
+      for (const [id, link] of flow.waiting) void this.#sendByLink(flow, id, link)
+    if (flow.held.size > 0) flow.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(flow))
+    else cancelStall(flow)
+    if (flow.held.size + flow.unread.size + flow.onLink.size === 0) this.#flows.delete(flow.key)
   }
 
-  async #sendByLink(line: Line, id: string, link: MessageLink): Promise<void> {
+  async #sendByLink(flow: Flow, id: string, link: MessageLink): Promise<void> {
     const { message } = this.#sending.get(id) as Sending
-    line.waiting.delete(id)
-    line.onLink.add(id)
+    flow.waiting.delete(id)
+    flow.onLink.add(id)
     try {
-      line.tab = link.tab()
+      flow.tab = link.tab()
       const via = await link.send(message.ttlMs ?? MAIL_TTL_MS)
-      line.onLink.delete(id)
-      const isMailed = line.unread.delete(id) && this.#needsMail(line)
-      cancelStall(line)
+      flow.onLink.delete(id)
+      const isMailed = flow.unread.delete(id) && this.#needsMail(flow)
+      cancelStall(flow)
       if (!isMailed && this.#sending.has(id)) {
         this.#cancel(id)
-        void this.#devices.hasSeveral(line.to).then((isNeeded) => isNeeded && this.copyToDevices(message))
+        void this.#devices.hasSeveral(flow.to).then((isNeeded) => isNeeded && this.copyToDevices(message))
       }
       this.#take(id)?.resolve({ id, via })
     } catch (problem) {
       const error = asWaypostError(problem)
       if (error.code === 'peer-unreachable' || error.code === 'timeout') {
-        if (line.onLink.has(id)) this.peerLeft(line.to)
+        if (flow.onLink.has(id)) this.peerLeft(flow.to)
         return
       }
-      line.onLink.delete(id)
-      // If the client was closed, the message stays in the outbox and leaves when the identity is used again.
+      flow.onLink.delete(id)
+      // If the client was closed, the message stays in the outbox and is sent when the identity is used
+      // again.
       if (error.code !== 'closed') this.#cancel(id)
       this.#fail(id, error)
     }
-    this.#advance(line)
+    this.#advance(flow)
   }
 
   /** Lets the outbox mail the messages that it held back. */
-  #release(line: Line): void {
-    const ids = [...line.held]
-    line.held.clear()
-    line.waiting.clear()
-    for (const id of ids) line.unread.add(id)
+  #release(flow: Flow): void {
+    const ids = [...flow.held]
+    flow.held.clear()
+    flow.waiting.clear()
+    for (const id of ids) flow.unread.add(id)
     for (const id of ids) {
       if (this.#outbox?.has(id)) this.#outbox.dispatch({ kind: 'release', id })
       else this.#store(id)
     }
-    this.#advance(line)
+    this.#advance(flow)
   }
 
   // ---- the outbox ----------------------------------------------------------------------------------------------
@@ -351,12 +370,12 @@ export class MessageSender {
   #store(id: string): void {
     const sending = this.#sending.get(id)
     if (sending === undefined || sending.mailError !== undefined) return
-    const { message, line } = sending
-    const isHeld = line?.held.has(id) === true
+    const { message, flow } = sending
+    const isHeld = flow?.held.has(id) === true
     if (this.#outbox !== undefined) this.#add(this.#outbox, id, message, isHeld)
     else if (isHeld) return
     else if (this.#problem !== undefined) this.#mailFailed(id, asWaypostError(this.#problem))
-    else if (line !== undefined) this.#tabs.post({ kind: 'send', message })
+    else if (flow !== undefined) this.#tabs.post({ kind: 'send', message })
   }
 
   #add(outbox: Outbox, id: string, message: MailedMessage, isHeld: boolean): void {
@@ -373,18 +392,21 @@ export class MessageSender {
 
   #cancel(id: string): void {
     if (this.#outbox !== undefined) this.#outbox.dispatch({ kind: 'cancel', id })
-    else if (this.#sending.get(id)?.line?.held.has(id) === false) this.#tabs.post({ kind: 'cancel', id })
+    else if (this.#sending.get(id)?.flow?.held.has(id) === false) this.#tabs.post({ kind: 'cancel', id })
   }
 
-  /** The link may still deliver the message. For example, a slow peer without an identity has no mailbox. */
+  /**
+   * Fails a message, unless a link is still trying to deliver it. For example, a slow peer without a
+   * persistent identity has no mailbox.
+   */
   #mailFailed(id: string, error: WaypostError): void {
     const sending = this.#sending.get(id)
-    if (sending?.line?.onLink.has(id)) sending.mailError = error
+    if (sending?.flow?.onLink.has(id)) sending.mailError = error
     else this.#fail(id, error)
   }
 
   #fail(id: string, error: WaypostError): void {
-    const unread = this.#sending.get(id)?.line?.unread
+    const unread = this.#sending.get(id)?.flow?.unread
     // A peer without a mailbox has no unread mail.
     if (error.code === 'peer-unreachable') unread?.clear()
     else unread?.delete(id)
@@ -395,24 +417,24 @@ export class MessageSender {
   #take(id: string): Sending | undefined {
     const sending = this.#sending.get(id)
     this.#sending.delete(id)
-    if (sending?.line === undefined) return sending
-    sending.line.held.delete(id)
-    sending.line.waiting.delete(id)
-    this.#advance(sending.line)
+    if (sending?.flow === undefined) return sending
+    sending.flow.held.delete(id)
+    sending.flow.waiting.delete(id)
+    this.#advance(sending.flow)
     return sending
   }
 }
 
-function forgetBefore({ unread }: Line, id: string): void {
+function forgetBefore({ unread }: Flow, id: string): void {
   for (const earlier of unread) {
     if (earlier === id) return
     unread.delete(earlier)
   }
 }
 
-function cancelStall(line: Line): void {
-  line.stall?.cancel()
-  line.stall = undefined
+function cancelStall(flow: Flow): void {
+  flow.stall?.cancel()
+  flow.stall = undefined
 }
 
 function asWaypostError(problem: unknown): WaypostError {

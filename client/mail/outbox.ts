@@ -1,15 +1,15 @@
-// Runs the outbox: stores messages, encrypts each when its turn has come, and puts it into the peer's mailbox. protocol/mail/outbox.ts
-// decides when. Each step is stored before it takes effect outside this device.
+// The host of the outbox machine (protocol/mail/outbox.ts). It stores messages, encrypts each one when its
+// turn comes, and puts it into the mailbox of each of the peer's devices. Every step is committed to storage
+// before it has any effect outside this device, so a restart resumes where the last run stopped.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { Bundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
+import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
-import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
-import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES, type MailRefusal } from '../../protocol/mail/frames.ts'
+import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
@@ -17,8 +17,7 @@ import {
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
-import type { DeviceAddress } from './address.ts'
-import type { DeviceDirectory } from './device-directory.ts'
+import type { DeviceAddress, DeviceDirectory } from './devices.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
 import {
@@ -32,25 +31,25 @@ import {
 import type { MailState, PeerState } from './state.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
-/** `isMessage` is false for an envelope that has receipts only. */
+/** `isMessage` is false for an envelope that carries only receipts. */
 export interface OutboxListener {
   mailed(id: string, to: PeerId, isMessage: boolean): void
   failed(id: string, to: PeerId, isMessage: boolean, why: OutboxFailure, cause: unknown): void
   isConnected(peer: PeerId): boolean
-  /** An envelope was given up, so the receipts that it carried need another way. */
+  /** An envelope was abandoned, so the receipts that it carried must be sent again. */
   owesReceipts(to: PeerId): void
-  /** Reports a failure that no message fails with. */
+  /** Reports an error that does not cause any message to fail. */
   error(problem: unknown): void
 }
 
 type Recipients = Map<DeviceAddress, Bundle | undefined>
 
-/** Refusals that a retry does not change. */
+/** Refusals that are not worth retrying. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
 
 /**
- * A clock that counts the time that the device slept, because mail must expire then too. It follows the wall clock forwards but never
- * backwards, so setting the date back does not delay retries.
+ * A clock that includes the time the device spent asleep, because mail must expire during sleep too. It
+ * follows the wall clock forwards but never backwards, so setting the date back does not delay retries.
  */
 function forwardClock(): Time {
   let offsetMs = wallClockMs() - nowMs()
@@ -74,7 +73,7 @@ export class Outbox {
   readonly #messages = new Map<string, OutboxMessage>()
   readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
-  /** Starts from the date, so that it also exceeds the numbers of mail that an earlier run has sent. */
+  /** Starts at the current time, so that it is higher than the numbers used by earlier runs. */
   #nextOrder = Math.floor(wallClockMs())
   #bytes = 0
 
@@ -93,7 +92,7 @@ export class Outbox {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#clock)
   }
 
-  /** Reads the messages that earlier leaders left, in the order in which they were sent. */
+  /** Reads the messages left by earlier leaders, in the order in which they were sent. */
   async readStored(): Promise<StoredMessages> {
     const stored = new Map(await this.#state.storage.list(OUT))
     const records: { id: string; record: OutRecord }[] = []
@@ -115,7 +114,7 @@ export class Outbox {
   restore(messages: StoredMessages): void {
     for (const [id, message] of messages) {
       this.#nextOrder = Math.max(this.#nextOrder, message.record.order + 1)
-      this.#add(id, message, { kept: true })
+      this.#add(id, message, { persisted: true })
     }
   }
 
@@ -139,13 +138,16 @@ export class Outbox {
     return this.#machine.has(id)
   }
 
-  /** Returns true if an envelope with receipts for this peer has not left yet. */
+  /** Returns true if an envelope with only receipts is still waiting to be sent to this peer. */
   hasReceiptsFor(to: PeerId): boolean {
     for (const { record } of this.#messages.values()) if (!record.isMessage && record.to === to) return true
     return false
   }
 
-  /** Without parts the envelope has receipts only. While `isOnLink`, the message is stored but not put. */
+  /**
+   * Adds a message, or an envelope with only receipts if there are no parts. With `isOnLink`, the message is
+   * stored but not mailed until it is released.
+   */
   add(
     id: string,
     record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage' | 'addresses' | 'receipts'>,
@@ -170,7 +172,10 @@ export class Outbox {
     this.#runner.dispatch(input)
   }
 
-  /** The peer has read or refused the message. If this commit fails, the first message of the next run takes the mailbox needlessly. */
+  /**
+   * Records that the peer has read or refused a message. If the commit fails, the only effect is that the
+   * next run's first message goes by mail.
+   */
   async wasRead(to: string, id: string): Promise<void> {
     const { storage } = this.#state
     const name = unreadName(to, id)
@@ -185,7 +190,7 @@ export class Outbox {
     this.#runner.stop()
   }
 
-  #add(id: string, message: OutboxMessage, how: { held?: boolean; kept?: boolean }): void {
+  #add(id: string, message: OutboxMessage, how: { held?: boolean; persisted?: boolean }): void {
     this.#messages.set(id, message)
     this.#bytes += bytesOf(message)
     const { to, priority, parts, stored } = message.record
@@ -197,14 +202,14 @@ export class Outbox {
 
   #perform(effect: OutboxEffect): void {
     switch (effect.kind) {
-      case 'keep':
+      case 'persist':
         return void this.#save(effect.ids)
       case 'seal':
         return void this.#encrypt(effect.id)
       case 'put':
         return void this.#put(effect.id, effect.envelope)
       case 'forget':
-        return this.#delete(effect.id, effect.kept)
+        return this.#delete(effect.id, effect.persisted)
       case 'mailed': {
         const record = this.#messages.get(effect.id)?.record
         return record && this.#listener.mailed(effect.id, record.to as PeerId, record.isMessage)
@@ -242,17 +247,20 @@ export class Outbox {
     if (isStored) void this.#erase(id, message)
   }
 
-  /** If this fails, the next run puts a copy that the mailbox knows. */
+  /**
+   * Deletes a message from storage. If that fails, the next run repeats the put, which the mailbox recognises
+   * as a duplicate.
+   */
   async #erase(id: string, message: OutboxMessage): Promise<void> {
     await this.#state
-      .inTurn(async () => {
-        const { record } = message // Read only now, because the message may have been in the middle of being encrypted.
+      .exclusively(async () => {
+        const { record } = message // Read it now, since encryption may have just replaced it.
         const to = record.to as PeerId
         const changes: Changes = new Map([[OUT + id, undefined]])
         for (let i = 0; i < Math.max(1, record.parts); i++) changes.set(outName(id, i), undefined)
         const isMailed = record.stored === record.parts && !id.endsWith(COPY_SUFFIX)
         if (!isMailed) changes.set(unreadName(record.to, id), undefined)
-        // The receipt of this message will stand for the earlier ones too.
+        // This message's receipt will imply that the earlier ones have been read too.
         else if (record.isMessage)
           for (const earlier of await unreadMessages(this.#state.storage, record))
             if (earlier.order < record.order) changes.set(unreadName(record.to, earlier.id), undefined)
@@ -284,8 +292,8 @@ export class Outbox {
       }
       if (typeof recipients === 'string')
         return this.#runner.dispatch({ kind: 'unsealed', id, why: recipients })
-      const envelopes = await this.#state.inTurn(() =>
-        this.#encryptInTurn(id, record.to as PeerId, recipients),
+      const envelopes = await this.#state.exclusively(() =>
+        this.#encryptExclusively(id, record.to as PeerId, recipients),
       )
       if (envelopes !== undefined) this.#runner.dispatch({ kind: 'sealed', id, envelopes })
     } catch (problem) {
@@ -293,7 +301,10 @@ export class Outbox {
     }
   }
 
-  /** Returns the devices to encrypt for, with prekeys where a session begins. Skips a device without valid prekeys. */
+  /**
+   * Returns the devices to encrypt for, with prekeys for those that need a new session. Devices without valid
+   * prekeys are skipped.
+   */
   async #recipientsOf({
     to,
     isMessage,
@@ -316,10 +327,10 @@ export class Outbox {
   }
 
   /**
-   * Encrypts the message, and stores the envelopes with the new state of the session in one commit. Returns the number of envelopes, or
-   * undefined if the message was cancelled.
+   * Encrypts a message, and stores its envelopes and the updated sessions in one commit. Returns the number
+   * of envelopes, or undefined if the message was cancelled.
    */
-  async #encryptInTurn(id: string, to: PeerId, recipients: Recipients): Promise<number | undefined> {
+  async #encryptExclusively(id: string, to: PeerId, recipients: Recipients): Promise<number | undefined> {
     const state = this.#state
     const message = this.#messages.get(id)
     if (message === undefined) return undefined
@@ -329,15 +340,19 @@ export class Outbox {
     const sessions: { address: DeviceAddress; before: PeerState; after: PeerState }[] = []
     for (const [address, bundle] of recipients) {
       const before = state.peer(address)
-      const card = this.#cardFor(address, message.record.isMessage)
-      let { correspondence } = before
-      for (const [i, content] of contentsOf(id, message, receipts, card).entries()) {
+      const accessKey = this.#accessKeyFor(address, message.record.isMessage)
+      let { sessionRecord } = before
+      for (const [i, content] of contentsOf(id, message, receipts, accessKey).entries()) {
         const options = { nowMs: wallClockMs(), bundle: i === 0 ? bundle : undefined }
-        const sealed = await seal(state.suite, me, correspondence, encodeContent(content), options)
-        correspondence = sealed.correspondence
+        const sealed = await seal(state.suite, me, sessionRecord, encodeContent(content), options)
+        sessionRecord = sealed.sessionRecord
         envelopes.push(sealed.envelope)
       }
-      sessions.push({ address, before, after: { ...before, correspondence, given: card ?? before.given } })
+      sessions.push({
+        address,
+        before,
+        after: { ...before, sessionRecord, sentKey: accessKey ?? before.sentKey },
+      })
     }
     const encrypted: OutboxMessage = {
       record: {
@@ -362,7 +377,7 @@ export class Outbox {
       throw problem
     }
     if (!this.#messages.has(id)) {
-      message.record = encrypted.record // It was cancelled meanwhile. The waiting deletion must cover all envelopes.
+      message.record = encrypted.record // Cancelled meanwhile: the queued deletion must cover all envelopes.
       return envelopes.length
     }
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
@@ -371,15 +386,15 @@ export class Outbox {
   }
 
   /**
-   * Returns the access key to send with this message, if the peer needs it. A peer that only gets receipts is a stranger: it gets none, and
-   * pays with a proof of work for what it writes.
+   * Returns our access key if the peer needs it. A peer to whom we only ever send receipts does not get it,
+   * and so remains a stranger who needs a proof of work.
    */
-  #cardFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
-    const card = this.#state.access?.keys[0]
-    const { correspondence, given } = this.#state.peer(to)
-    if (card === undefined || (!isMessage && given === undefined)) return undefined
-    const hasAnswered = nextKind(correspondence, wallClockMs()) !== 'first'
-    return hasAnswered && given !== undefined && equalBytes(card, given) ? undefined : card
+  #accessKeyFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
+    const accessKey = this.#state.access?.keys[0]
+    const { sessionRecord, sentKey } = this.#state.peer(to)
+    if (accessKey === undefined || (!isMessage && sentKey === undefined)) return undefined
+    const hasAnswered = nextKind(sessionRecord, wallClockMs()) !== 'first'
+    return hasAnswered && sentKey !== undefined && equalBytes(accessKey, sentKey) ? undefined : accessKey
   }
 
   // ---- putting -------------------------------------------------------------------------------------------------
@@ -389,14 +404,15 @@ export class Outbox {
     const envelope = message?.parts[index]
     if (message === undefined || envelope === undefined) return
     const { record } = message
-    // Receipts prefer a link, even if they were encrypted before it came up. The peer holds back its messages until it has them.
+    // Prefer a link for receipts, even if they are already encrypted, because the peer holds back its
+    // messages until it has them.
     const prefersLink = () =>
       !record.isMessage && index === 0 && this.#listener.isConnected(record.to as PeerId)
     if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
     const device = Math.floor((index * record.addresses.length) / message.parts.length)
     const mailbox = record.addresses[device] ?? record.to
     if (mailbox === '') return this.#stored(id, message, index)
-    const { card } = this.#state.peer(mailbox)
+    const { accessKey } = this.#state.peer(mailbox)
     const refused = async (reason: MailRefusal | 'unreachable', retryAfterMs: number) => {
       if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
       // The message fails only if the mailboxes of all devices refuse it.
@@ -414,7 +430,7 @@ export class Outbox {
       const { apis, areAll } = this.#servers()
       for (const [i, api] of apis.entries()) {
         const isLast = i + 1 === apis.length
-        const proof = await this.#access.prove(api, mailbox, card, digest)
+        const proof = await this.#access.prove(api, mailbox, accessKey, digest)
         if (proof === 'no-such-mailbox' && !isLast) continue
         if (typeof proof === 'string') return areAll ? await refused(proof, 0) : retryLater()
         if (typeof proof === 'number') return retryLater(proof)
@@ -423,7 +439,7 @@ export class Outbox {
         if (answer.kind === 'stored') return await this.#stored(id, message, index)
         const { reason, retryAfterMs } = answer
         if (reason === 'no-such-mailbox' && !isLast) continue
-        if (reason === 'bad-access') await this.#state.forgetCard(mailbox)
+        if (reason === 'bad-access') await this.#state.forgetAccessKey(mailbox)
         if (reason === 'stale-proof-of-work' || reason === 'bad-proof-of-work')
           this.#access.forgetChallenge(api, mailbox)
         if (reason === 'no-such-mailbox' && !areAll) return retryLater(retryAfterMs)
@@ -437,7 +453,8 @@ export class Outbox {
 
   async #stored(id: string, message: OutboxMessage, index: number): Promise<void> {
     message.record = { ...message.record, stored: index + 1 }
-    // The next run need not put these envelopes again. If this commit fails it does, and the mailbox recognises them.
+    // Save the progress, so that the next run does not repeat these puts. A failure is harmless, because the
+    // mailbox recognises duplicates.
     if (index + 1 < message.parts.length && this.#messages.has(id))
       await this.#state.storage
         .commit(new Map([[OUT + id, packOut(message.record)]]))

@@ -1,13 +1,14 @@
-// Sends receipts to the senders of messages: at once over a link, or else with the next message to them, or after two seconds in an envelope of its own.
+// Sends receipts for received messages. They go over a link immediately if there is one. Otherwise they are
+// included in the next message to that peer, or mailed on their own after two seconds.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
 import { encodeContent, type MailReceipt } from '../../protocol/mail/envelope-content.ts'
+import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
 import type { MailState } from './state.ts'
 import type { Changes } from './storage.ts'
 
 export interface ReceiptSender {
-  /** Resolves when the peer has it. Returns undefined if no link reaches the peer. */
+  /** Resolves when the peer has received the content. Returns undefined if there is no link to the peer. */
   sendByLink(to: PeerId, content: Uint8Array): Promise<unknown> | undefined
   /** Puts an envelope that has nothing but receipts into the peer's mailbox. */
   sendByMail(to: PeerId): void
@@ -25,18 +26,18 @@ export class Receipts {
     this.#sender = sender
   }
 
-  /** Sends what earlier runs of the client left. */
+  /** Sends the receipts left over from earlier runs. */
   restore(): void {
     for (const peer of this.#state.peersWithReceipts) this.sendSoon(peer)
   }
 
-  /** Sends receipts that were added while others were on their way. */
+  /** Sends the receipts that were added while others were in flight. */
   sendRest(to: PeerId): void {
     if (this.#state.receiptsFor(to).length > 0) this.sendSoon(to)
   }
 
   sendSoon(to: PeerId): void {
-    this.sendNow(to, false) // The peer may be holding its next message back until it has the receipt.
+    this.sendNow(to, false) // The peer may be holding back its next message until then.
     this.#sendLater(to)
   }
 
@@ -49,7 +50,10 @@ export class Receipts {
     this.#timers.set(to, timer)
   }
 
-  /** Sends over the link. Without a link the receipts are mailed, if `byMail` allows it and the peer gave us an access key. */
+  /**
+   * Sends receipts over the link. Without a link, they are mailed if `byMail` is set and the peer has given
+   * us an access key.
+   */
   sendNow(to: PeerId, byMail: boolean): void {
     const receipts = this.#state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
     if (receipts.length === 0 || this.#sending.has(to) || this.#isClosed) return
@@ -76,7 +80,7 @@ export class Receipts {
   }
 
   #remove(to: PeerId, receipts: readonly MailReceipt[]): Promise<void> {
-    return this.#state.inTurn(async () => {
+    return this.#state.exclusively(async () => {
       const changes: Changes = new Map()
       this.#state.removeReceipts(to, receipts, changes)
       await this.#state.storage.commit(changes)

@@ -1,28 +1,32 @@
-// The state of mail: sessions and access keys by peer, this client's own keys, and the ids of received messages. Memory and
-// storage agree. Changes are made one after another, so that the state of a session never forks.
+// The persistent state of mail: each peer's sessions and access keys, this client's own keys, and the ids of
+// received messages. Setters update memory and add the same change to a commit. Updates are serialized, so
+// that a session's state never forks.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { concat, type Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
-  packCorrespondence,
   packPrekeys,
-  unpackCorrespondence,
+  packSessionRecord,
   unpackPrekeys,
+  unpackSessionRecord,
 } from '../../protocol/mail/crypto/serialization.ts'
-import { type Correspondence, newCorrespondence } from '../../protocol/mail/crypto/session-record.ts'
-import { MAIL_PEERS_MAX, MAIL_UNSENT_RECEIPTS_MAX } from '../../protocol/mail/device-limits.ts'
-import type { MailReceipt } from '../../protocol/mail/envelope-content.ts'
-import { MAIL_DEVICES_MAX } from '../../protocol/mail/limits.ts'
-import { type Storage, wallClockMs } from '../core/index.ts'
-import { type DeviceAddress, deviceAddress, splitAddress } from './address.ts'
-import { MessageIds } from './message-ids.ts'
+import { newSessionRecord, type SessionRecord } from '../../protocol/mail/crypto/session-record.ts'
+import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
+import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from './devices.ts'
 import {
   ACCESS,
   type AccessRecord,
   type Changes,
+  DEVICE,
+  IDS,
+  numbered,
+  numberOf,
   PEER,
   PREKEYS,
   packAccess,
@@ -34,12 +38,110 @@ import {
   unpackReceipts,
 } from './storage.ts'
 
+/**
+ * Maximum number of unsent receipts per peer, which is about a day's conversation. The oldest is dropped
+ * first.
+ */
+const MAIL_UNSENT_RECEIPTS_MAX = 256
+/**
+ * How many message ids the client remembers, to drop duplicates that arrive by link or by mail. This covers a
+ * busy month and takes 1 MB.
+ */
+const MAIL_IDS_REMEMBERED = 32_768
+
+// The ids of received messages, persisted so that a message sent both over a link and by mail is delivered
+// once, even across restarts. Ids are scoped to their sender, so one peer cannot suppress another's messages.
+
+/** How much of the sender's PeerId is stored. Matching another peer's 96-bit prefix is infeasible. */
+const SENDER_BYTES = 12
+const ENTRY_BYTES = SENDER_BYTES + MESSAGE_ID_BYTES
+/** Ids are stored in blocks of this many. Each commit rewrites the newest block, which is at most 7 KiB. */
+const BLOCK_ENTRIES = 256
+const BLOCKS_MAX = MAIL_IDS_REMEMBERED / BLOCK_ENTRIES
+
+class MessageIds {
+  readonly #known = new Set<string>()
+  readonly #blocks = new Map<number, Uint8Array[]>()
+  #newest = 0
+  readonly #unsaved = new Set<number>()
+
+  static async restore(storage: Storage): Promise<MessageIds> {
+    const ids = new MessageIds()
+    for (const [name, bytes] of await storage.list(IDS)) {
+      const number = numberOf(IDS, name)
+      const entries: Uint8Array[] = []
+      for (let at = 0; at + ENTRY_BYTES <= bytes.length; at += ENTRY_BYTES)
+        entries.push(bytes.slice(at, at + ENTRY_BYTES))
+      ids.#blocks.set(number, entries)
+      ids.#newest = Math.max(ids.#newest, number)
+      for (const entry of entries) ids.#known.add(toBase64url(entry))
+    }
+    return ids
+  }
+
+  /** Returns false if the id was already known. */
+  add(from: PeerId, id: Uint8Array): boolean {
+    const entry = entryOf(from, id)
+    const text = toBase64url(entry)
+    if (this.#known.has(text)) return false
+    this.#known.add(text)
+    const block = this.#blocks.get(this.#newest) ?? []
+    this.#blocks.set(this.#newest, block)
+    block.push(entry)
+    this.#unsaved.add(this.#newest)
+    if (block.length >= BLOCK_ENTRIES) this.#newest++
+    return true
+  }
+
+  has(from: PeerId, id: Uint8Array): boolean {
+    return this.#known.has(toBase64url(entryOf(from, id)))
+  }
+
+  /** Adds new ids to a commit, and deletes the oldest. */
+  save(changes: Changes): void {
+    for (const number of this.#unsaved)
+      changes.set(numbered(IDS, number), concat(this.#blocks.get(number) ?? []))
+    this.#unsaved.clear()
+    for (const [number, entries] of this.#blocks) {
+      if (number > this.#newest - BLOCKS_MAX) continue
+      for (const entry of entries) this.#known.delete(toBase64url(entry))
+      this.#blocks.delete(number)
+      changes.set(numbered(IDS, number), undefined)
+    }
+  }
+
+  /** Call this when a commit has failed, so that the next one includes its ids again. */
+  unsaved(changes: Changes): void {
+    for (const [name, value] of changes)
+      if (name.startsWith(IDS) && value !== undefined) this.#unsaved.add(numberOf(IDS, name))
+  }
+}
+
+function entryOf(from: PeerId, id: Uint8Array): Uint8Array {
+  return concat([parsePeerId(from).subarray(0, SENDER_BYTES), id])
+}
+
+// The id of this device. All tabs of the identity share it, and it is not included in backups.
+
+export async function openDeviceId({ storage, suite }: FeatureHost): Promise<Uint8Array> {
+  const known = await storage.get(DEVICE)
+  if (known !== undefined) return known
+  const unlock = await storage.lock(DEVICE)
+  try {
+    const id = (await storage.get(DEVICE)) ?? suite.random(PEER_ID_BYTES)
+    await storage.commit(new Map([[DEVICE, id]]))
+    return id
+  } finally {
+    unlock()
+  }
+}
+
 export interface PeerState {
-  readonly correspondence: Correspondence
-  /** The peer's access key. With it we write to the peer without a proof of work. */
-  readonly card: Uint8Array | undefined
-  /** Our access key that the peer was given last. */
-  readonly given: Uint8Array | undefined
+  readonly sessionRecord: SessionRecord
+  /** The peer's access key, with which we can write to it without a proof of work. */
+  readonly accessKey: Uint8Array | undefined
+  /** The access key of ours that we last sent to the peer. */
+  readonly sentKey: Uint8Array | undefined
 }
 
 export class MailState {
@@ -52,7 +154,7 @@ export class MailState {
   readonly #receipts = new Map<PeerId, readonly MailReceipt[]>()
   #prekeys: Prekeys = NO_PREKEYS
   #access: AccessRecord | undefined
-  #lastTurn: Promise<unknown> = Promise.resolve()
+  #queue: Promise<unknown> = Promise.resolve()
 
   private constructor(suite: Suite, me: Identity, storage: Storage, ids: MessageIds, device: Uint8Array) {
     this.device = device
@@ -69,25 +171,30 @@ export class MailState {
     state.#access = access && unpackAccess(access)
     for (const [name, bytes] of await storage.list(PEER)) {
       const record = unpackPeer(bytes)
-      const correspondence = record && unpackCorrespondence(record.correspondence)
-      if (record === undefined || correspondence === undefined) continue
-      state.#peers.set(name.slice(PEER.length), { ...record, correspondence })
+      const sessionRecord = record && unpackSessionRecord(record.sessionRecord)
+      if (record === undefined || sessionRecord === undefined) continue
+      state.#peers.set(name.slice(PEER.length), { ...record, sessionRecord })
     }
     for (const [name, bytes] of await storage.list(RECEIPTS))
-      state.#receipts.set(name.slice(RECEIPTS.length) as PeerId, unpackReceipts(bytes))
+      state.#receipts.set(name.slice(RECEIPTS.length) as PeerId, unpackReceipts(bytes) ?? [])
     return state
   }
 
-  /** Runs the work when earlier work is done. Everything that reads the state and then changes it runs so. */
-  inTurn<Result>(work: () => Promise<Result>): Promise<Result> {
-    const done = this.#lastTurn.then(work)
-    this.#lastTurn = done.catch(() => {}) // The caller gets the error.
+  /**
+   * Runs the work after all earlier work has finished. Every read-modify-write of the state must go through
+   * here.
+   */
+  exclusively<Result>(work: () => Promise<Result>): Promise<Result> {
+    const done = this.#queue.then(work)
+    this.#queue = done.catch(() => {}) // The caller gets the error.
     return done
   }
 
-  /** Saves the ids of messages that links delivered. After a failure, which the status shows, the next commit of ids includes them. */
+  /**
+   * Saves the ids of messages that arrived over links. If the commit fails, the next one includes them again.
+   */
   saveIds(): Promise<void> {
-    return this.inTurn(async () => {
+    return this.exclusively(async () => {
       const changes: Changes = new Map()
       this.ids.save(changes)
       if (changes.size > 0) await this.storage.commit(changes).catch(() => this.ids.unsaved(changes))
@@ -99,32 +206,40 @@ export class MailState {
   peer(id: DeviceAddress): PeerState {
     const { peer, device } = splitAddress(id)
     const fresh = () => ({
-      ...newCorrespondence(parsePeerId(peer), wallClockMs()),
+      ...newSessionRecord(parsePeerId(peer), wallClockMs()),
       mailbox: parsePeerId(device),
     })
-    return this.#peers.get(id) ?? { correspondence: fresh(), card: undefined, given: undefined }
+    return this.#peers.get(id) ?? { sessionRecord: fresh(), accessKey: undefined, sentKey: undefined }
   }
 
-  /** Returns the last used devices of the peer that gave us an access key. Receipts go to these. */
+  /**
+   * Returns the peer's most recently used devices that have given us an access key. Receipts are sent to
+   * these.
+   */
   writersOf(peer: PeerId): readonly DeviceAddress[] {
-    const writers = [...this.#peers].filter(([id, { card }]) => card !== undefined && id.startsWith(peer))
+    const writers = [...this.#peers].filter(
+      ([id, { accessKey }]) => accessKey !== undefined && id.startsWith(peer),
+    )
     return writers.slice(-MAIL_DEVICES_MAX).map(([id]) => id)
   }
 
-  /** The last used first. */
-  get correspondences(): readonly Correspondence[] {
-    return [...this.#peers.values()].map(({ correspondence }) => correspondence).reverse()
+  /** Most recently used first. */
+  get sessionRecords(): readonly SessionRecord[] {
+    return [...this.#peers.values()].map(({ sessionRecord }) => sessionRecord).reverse()
   }
 
   has(id: DeviceAddress): boolean {
     return this.#peers.has(id)
   }
 
-  /** Makes room for one more peer by removing one that we never wrote to. Returns false if we wrote to all of them. */
-  makesRoom(changes: Changes): boolean {
+  /**
+   * Makes room for another peer, if necessary by evicting one that we have never written to. Returns false if
+   * there is no such peer.
+   */
+  makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true
-    for (const [id, { given }] of this.#peers) {
-      if (given !== undefined) continue
+    for (const [id, { sentKey }] of this.#peers) {
+      if (sentKey !== undefined) continue
       this.#peers.delete(id)
       changes.set(PEER + id, undefined)
       this.#setReceipts(splitAddress(id).peer, [], changes)
@@ -134,18 +249,18 @@ export class MailState {
   }
 
   setPeer(id: DeviceAddress, peer: PeerState, changes: Changes): void {
-    this.#peers.delete(id) // The last used peer is the last in the map.
+    this.#peers.delete(id) // Moves the peer to the end, as the most recently used.
     this.#peers.set(id, peer)
-    changes.set(PEER + id, packPeer({ ...peer, correspondence: packCorrespondence(peer.correspondence) }))
+    changes.set(PEER + id, packPeer({ ...peer, sessionRecord: packSessionRecord(peer.sessionRecord) }))
   }
 
   /** Forgets the peer's access key, because its mailbox refused it. */
-  async forgetCard(id: DeviceAddress): Promise<void> {
-    await this.inTurn(async () => {
+  async forgetAccessKey(id: DeviceAddress): Promise<void> {
+    await this.exclusively(async () => {
       const peer = this.#peers.get(id)
-      if (peer?.card === undefined) return
+      if (peer?.accessKey === undefined) return
       const changes: Changes = new Map()
-      this.setPeer(id, { ...peer, card: undefined }, changes)
+      this.setPeer(id, { ...peer, accessKey: undefined }, changes)
       await this.storage.commit(changes)
     })
   }
@@ -191,7 +306,7 @@ export class MailState {
     this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)
   }
 
-  /** Takes back receipts that could not be sent, unless newer ones have replaced them. */
+  /** Requeues receipts that could not be sent, unless newer ones have replaced them. */
   restoreReceipts(id: PeerId, receipts: readonly MailReceipt[], changes: Changes): void {
     const newer = this.receiptsFor(id)
     const older = receipts.filter((receipt) => !newer.some((one) => equalBytes(one.id, receipt.id)))

@@ -1,27 +1,24 @@
-// Names and layouts of what mail stores.
+// The keys and record formats of mail's storage.
 //
-//   out/<message>               a message in the outbox          out/<message>/<i>   its parts, plain or encrypted
-//   unread/<peer>/<message>     the record of a sent message, until its receipt comes or a later message is mailed
-//   in/<number>                 a received message that the application has not handled
-//   part/<peer>/<message>/<i>   a part of an incomplete message
-//   peer/<address>              the session with a device of a peer, and its access key
-//   receipts/<peer>             receipts that are still to be sent to it
-//   ids/<number>                a block of ids of received messages
-//   published/<edge>            the hour of the prekey that an edge was last given
-//   prekeys, access             this client's own keys
-//   device                      the id of this device
+//   out/<message>              a message in the outbox
+//   out/<message>/<i>          its parts, as plaintext or envelopes
+//   unread/<peer>/<message>    a sent message, until its receipt arrives or a later one is mailed
+//   in/<number>                a received message that the application has not handled
+//   part/<peer>/<message>/<i>  a part of an incomplete message
+//   peer/<address>             the session record and access keys for one device of a peer
+//   receipts/<peer>            receipts that are waiting to be sent
+//   ids/<number>               a block of ids of received messages
+//   published/<edge>           the hour of the signed prekey that an edge was last given
+//   prekeys, access            this client's own keys
+//   device                     the id of this device
 //
-// The storage is encrypted, so a record that cannot be read is one of another version. It is ignored.
+// Storage is authenticated, so a record that cannot be parsed must come from another version, and is ignored.
 
-import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
-import {
-  ACCESS_KEY_BYTES,
-  type MailReceipt,
-  MESSAGE_ID_BYTES,
-  type ReceiptState,
-} from '../../protocol/mail/envelope-content.ts'
-import { readPriority, writePriority } from '../../protocol/mail/priority-byte.ts'
+import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
+import { priorityCodec } from '../../protocol/mail/frames.ts'
+import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 
 export const OUT = 'out/'
 const UNREAD = 'unread/'
@@ -56,7 +53,7 @@ export function partName(from: string, id: string, index: number): string {
   return `${PART}${from}/${id}/${index}`
 }
 
-/** A message in the outbox. Its parts are stored under names of their own. */
+/** A message in the outbox. Its parts are stored under separate keys. */
 export interface OutRecord {
   readonly to: string
   readonly priority: Priority
@@ -64,145 +61,74 @@ export interface OutRecord {
   readonly order: number
   readonly sentAtMs: number
   readonly expiresAtMs: number
-  /** False if it has receipts only. */
+  /** False if the envelope carries only receipts. */
   readonly isMessage: boolean
   readonly parts: number
-  /** How many of the envelopes the mailbox has. Undefined while the parts are not encrypted. */
+  /** How many of the envelopes have been stored by mailboxes. Undefined until the parts are encrypted. */
   readonly stored: number | undefined
-  /** The devices that it is encrypted for. Each has an equal run of the envelopes. An empty address: that mailbox refused it. */
+  /**
+   * The devices that the message is encrypted for, each with an equal, consecutive share of the envelopes. An
+   * empty address means that the device's mailbox refused the message.
+   */
   readonly addresses: readonly string[]
-  /** The receipts inside its envelopes. They are owed again if it never leaves. */
+  /** The receipts included in the envelopes, which are requeued if the message is never sent. */
   readonly receipts: readonly MailReceipt[]
 }
 
 const VERSION = 1
 const NOT_SEALED = 0xffff
 
-export function packOut(record: OutRecord): Uint8Array {
-  const to = writePriority(new Writer(96).u8(VERSION), record.priority)
-  const receipts = packReceipts(record.receipts)
-  to.u16(receipts.length).bytes(receipts)
-  to.u64(record.order).u64(record.sentAtMs).u64(record.expiresAtMs)
-  return to
-    .u8(record.isMessage ? 1 : 0)
-    .u16(record.parts)
-    .u16(record.stored ?? NOT_SEALED)
-    .text([record.to, ...record.addresses].join(' '))
-    .done()
-}
+const text = t.sized(t.text)
+const messageId = t.bytes(MESSAGE_ID_BYTES)
+const accessKey = t.bytes(ACCESS_KEY_BYTES)
+const receipts = t.list(t.record({ state: t.oneOf('delivered', 'read', 'failed'), id: messageId }))
+const optionalKey = t.sized(t.optional(accessKey), t.u8)
 
-export function unpackOut(bytes: Uint8Array): OutRecord | undefined {
-  return read(bytes, (from) => {
-    const priority = readPriority(from)
-    const receipts = unpackReceipts(from.bytes(from.u16()))
-    const [order, sentAtMs, expiresAtMs] = [from.u64(), from.u64(), from.u64()]
-    const [isMessage, parts, stored] = [from.u8() === 1, from.u16(), from.u16()]
-    const [to = '', ...addresses] = from.text(from.remaining).split(' ')
-    return {
-      to,
-      addresses,
-      receipts,
-      priority,
-      order,
-      sentAtMs,
-      expiresAtMs,
-      isMessage,
-      parts,
-      stored: stored === NOT_SEALED ? undefined : stored,
-    }
-  })
-}
-
-export interface InRecord {
-  readonly from: string
-  readonly id: Uint8Array
-  readonly priority: Priority
-  readonly sentAtMs: number
-  readonly data: Uint8Array
-}
-
-export function packIn(record: InRecord): Uint8Array {
-  const from = new Writer().text(record.from).done()
-  const to = writePriority(new Writer(128 + record.data.length).u8(VERSION), record.priority)
-  return to.u64(record.sentAtMs).bytes(record.id).u16(from.length).bytes(from).bytes(record.data).done()
-}
-
-export function unpackIn(bytes: Uint8Array): InRecord | undefined {
-  return read(bytes, (from) => {
-    const [priority, sentAtMs, id] = [readPriority(from), from.u64(), from.bytes(MESSAGE_ID_BYTES)]
-    return { priority, sentAtMs, id, from: from.text(from.u16()), data: from.rest() }
-  })
-}
-
-/** This client's access keys, the newest first. */
-export interface AccessRecord {
-  readonly keys: readonly Uint8Array[]
-  readonly madeAtMs: number
-}
-
-export function packAccess({ keys, madeAtMs }: AccessRecord): Uint8Array {
-  const to = new Writer(128).u8(VERSION).u64(madeAtMs).u8(0)
-  for (const key of keys) to.bytes(key)
-  return to.done()
-}
-
-export function unpackAccess(bytes: Uint8Array): AccessRecord | undefined {
-  return read(bytes, (from) => {
-    const madeAtMs = from.u64()
-    from.u8() // Unused. Stored records have this byte.
-    const keys: Uint8Array[] = []
-    while (from.remaining > 0) keys.push(from.bytes(ACCESS_KEY_BYTES))
-    return { keys, madeAtMs }
-  })
-}
-
-export interface PeerRecord {
-  readonly card: Uint8Array | undefined
-  readonly given: Uint8Array | undefined
-  readonly correspondence: Uint8Array
-}
-
-export function packPeer({ card, given, correspondence }: PeerRecord): Uint8Array {
-  const to = new Writer(128 + correspondence.length).u8(VERSION)
-  for (const key of [card, given]) to.u8(key === undefined ? 0 : 1).bytes(key ?? new Uint8Array())
-  return to.bytes(correspondence).done()
-}
-
-export function unpackPeer(bytes: Uint8Array): PeerRecord | undefined {
-  return read(bytes, (from) => {
-    const key = () => (from.u8() === 1 ? from.bytes(ACCESS_KEY_BYTES) : undefined)
-    const [card, given] = [key(), key()]
-    return { card, given, correspondence: from.rest() }
-  })
-}
-
-const STATES: readonly ReceiptState[] = ['delivered', 'read', 'failed']
-
-export function packReceipts(receipts: readonly MailReceipt[]): Uint8Array {
-  const to = new Writer(1 + receipts.length * (1 + MESSAGE_ID_BYTES)).u8(VERSION)
-  for (const { state, id } of receipts) to.u8(STATES.indexOf(state)).bytes(id)
-  return to.done()
-}
-
-export function unpackReceipts(bytes: Uint8Array): readonly MailReceipt[] {
-  const unpacked = read(bytes, (from) => {
-    const receipts: MailReceipt[] = []
-    while (from.remaining > 0) {
-      const state = STATES[from.u8()]
-      if (state === undefined) throw new WireError('bad-value')
-      receipts.push({ state, id: from.bytes(MESSAGE_ID_BYTES) })
-    }
-    return receipts
-  })
-  return unpacked ?? []
-}
-
-function read<Value>(bytes: Uint8Array, how: (from: Reader) => Value): Value | undefined {
-  try {
-    const from = new Reader(bytes)
-    return from.u8() === VERSION ? how(from) : undefined
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
+/** Returns the functions that convert one kind of record to and from its stored bytes. */
+function format<Value>(codec: t.Codec<Value>) {
+  const versioned = t.prefixed(VERSION, codec)
+  return {
+    pack: (value: Value): Uint8Array => t.encode(versioned, value),
+    unpack: (bytes: Uint8Array) => t.tryDecode(versioned, bytes),
   }
 }
+
+export const { pack: packOut, unpack: unpackOut } = format<OutRecord>(
+  t.record({
+    to: text,
+    priority: priorityCodec,
+    order: t.u64,
+    sentAtMs: t.u64,
+    expiresAtMs: t.u64,
+    isMessage: t.flag,
+    parts: t.u16,
+    stored: t.mapped<number, number | undefined>(
+      t.u16,
+      (count) => (count === NOT_SEALED ? undefined : count),
+      (count) => count ?? NOT_SEALED,
+    ),
+    addresses: t.list(text, { count: t.u8 }),
+    receipts,
+  }),
+)
+
+const IN_RECORD = t.record({
+  priority: priorityCodec,
+  sentAtMs: t.u64,
+  id: messageId,
+  from: text,
+  data: t.rest,
+})
+export type InRecord = t.Infer<typeof IN_RECORD>
+export const { pack: packIn, unpack: unpackIn } = format(IN_RECORD)
+
+/** This client's access keys, newest first. */
+const ACCESS_RECORD = t.record({ madeAtMs: t.u64, keys: t.list(accessKey) })
+export type AccessRecord = t.Infer<typeof ACCESS_RECORD>
+export const { pack: packAccess, unpack: unpackAccess } = format(ACCESS_RECORD)
+
+export const { pack: packPeer, unpack: unpackPeer } = format(
+  t.record({ accessKey: optionalKey, sentKey: optionalKey, sessionRecord: t.rest }),
+)
+
+export const { pack: packReceipts, unpack: unpackReceipts } = format(receipts)

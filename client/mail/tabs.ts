@@ -1,10 +1,25 @@
-// Connects the tabs of one identity. The leader (see election.ts) has the mailbox, sends the messages of the others, and passes on
-// what arrives. In Node this connects the clients of one process. Other processes wait until they are elected.
+// Elects a leader among the tabs of one identity. The leader owns the mailbox connection, the outbox and the
+// encryption keys.
+//
+// The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be suspended
+// at any moment and resume much later with stale keys in memory. So there are three mechanisms:
+//
+// 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it resumes.
+// 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it stays
+//    silent.
+// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader
+//    raises a fence in storage before reading anything, after which the database rejects the commits of
+//    earlier leaders. Mail always commits before it sends or acknowledges an envelope, so a former leader can
+//    do no harm.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { MailReceipt, Receipt } from '../core/index.ts'
+import { type Alarm, type MailReceipt, nowMs, type Receipt, type Storage, setAlarm } from '../core/index.ts'
 import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
+
+// Messaging between the tabs of one identity. The leader (election.ts) sends the other tabs' messages and
+// forwards what it receives. In Node, this connects the clients within one process; other processes have to
+// wait until they are elected.
 
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 
@@ -36,14 +51,18 @@ export interface MailTabs {
   close(): void
 }
 
-/** Messages name their device, because one process may open the same identity from two directories. */
+/**
+ * Messages are tagged with the device id, because one process may open the same identity from two
+ * directories.
+ */
 export function connectTabs(
   name: string,
   device: Promise<string>,
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const channel = new BroadcastChannel(`waypost mail ${name}`)
-  // A channel does not hear its own messages. One from a second channel queues up behind those of the other tabs.
+  // A channel does not receive its own messages, so `drain` posts a marker from a second channel. It queues
+  // behind the other tabs' messages.
   const echo = new BroadcastChannel(channel.name)
   const echoId = Math.random()
   const draining: (() => void)[] = []
@@ -71,5 +90,101 @@ export function connectTabs(
       for (const resolve of draining.splice(0)) resolve()
       void device.then(() => channel.close())
     },
+  }
+}
+
+export interface ElectionListener {
+  /** This tab is the leader until `term` aborts. It must only write through `storage`, which is fenced. */
+  elected(storage: Storage, term: AbortSignal): void
+  /** Pings the leader. Call `leaderAnswered` when it replies. */
+  ping(): void
+  /** The lock or the storage failed. The election is repeated after a pause. */
+  failed(problem: unknown): void
+}
+
+const LOCK = 'tab'
+const PING_INTERVAL_MS = 2_000
+/**
+ * Counting pings instead of elapsed time keeps a follower that was suspended itself from blaming the leader.
+ */
+const UNANSWERED_PINGS_MAX = 3
+const RETRY_MS = 5_000
+
+export class Election {
+  readonly #storage: Storage
+  readonly #listener: ElectionListener
+  readonly #watching = new AbortController()
+  /** Aborting this releases the lock, or withdraws the pending request for it. */
+  #term = new AbortController()
+  /** For the next ping, or the next attempt after a failure. */
+  #alarm: Alarm | undefined
+  #unansweredPings = 0
+
+  constructor(storage: Storage, listener: ElectionListener) {
+    this.#storage = storage
+    this.#listener = listener
+    this.#watchLifecycle()
+    void this.#campaign()
+  }
+
+  leaderAnswered(): void {
+    this.#unansweredPings = 0
+  }
+
+  /** Steps down, so that the next leader (possibly this tab) starts afresh from storage. */
+  restartLater(): void {
+    this.#resign()
+    if (!this.#watching.signal.aborted)
+      this.#alarm = setAlarm(nowMs() + RETRY_MS, () => void this.#campaign())
+  }
+
+  close(): void {
+    this.#watching.abort()
+    this.#resign()
+  }
+
+  #resign(): void {
+    this.#alarm?.cancel()
+    this.#term.abort()
+  }
+
+  async #campaign(steal = false): Promise<void> {
+    this.#resign()
+    this.#term = new AbortController()
+    const { signal } = this.#term
+    const onLost = () => void (signal.aborted || this.#campaign())
+    this.#unansweredPings = 0
+    this.#ping()
+    try {
+      const release = await this.#storage.lock(LOCK, { signal, steal, onLost })
+      if (signal.aborted) return release()
+      signal.addEventListener('abort', release)
+      this.#alarm?.cancel()
+      const commit = await this.#storage.fence(LOCK, onLost)
+      if (!signal.aborted) this.#listener.elected({ ...this.#storage, commit }, signal)
+    } catch (problem) {
+      if (signal.aborted) return // We withdrew the request ourselves.
+      this.restartLater()
+      this.#listener.failed(problem)
+    }
+  }
+
+  #ping(): void {
+    if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) return void this.#campaign(true)
+    this.#listener.ping()
+    // In Node, the leader may be another process, which receives no pings and whose lock cannot be stolen.
+    if (typeof indexedDB !== 'undefined')
+      this.#alarm = setAlarm(nowMs() + PING_INTERVAL_MS, () => this.#ping())
+  }
+
+  #watchLifecycle(): void {
+    if (typeof document === 'undefined') return
+    const until = { signal: this.#watching.signal }
+    const resume = () => void (this.#term.signal.aborted && this.#campaign())
+    document.addEventListener('freeze', () => this.#resign(), until)
+    document.addEventListener('resume', resume, until)
+    // A page that is closing for good holds the lock until the end, so that its final commits succeed.
+    addEventListener('pagehide', ({ persisted }) => persisted && this.#resign(), until)
+    addEventListener('pageshow', resume, until)
   }
 }

@@ -68,14 +68,6 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     return this.#parts.get(feature)?.request?.(query)
   }
 
-  protected rowsOfFeatures(event: string): number {
-    return [...this.#parts.values()].reduce((rows, part) => rows + (part.rowsFor?.(event) ?? 0), 0)
-  }
-
-  protected notifyFeatures(event: string): void {
-    for (const part of this.#parts.values()) part.onEvent?.(event)
-  }
-
   /** Calls a method and measures the time. Only the Worker uses it, for traced requests. */
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()

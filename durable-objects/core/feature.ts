@@ -27,10 +27,6 @@ export interface ObjectFeature {
 export interface ObjectPart {
   /** Handles a request from the same feature's code in the Worker. */
   request?(query: unknown): unknown
-  /** Called when the object announces an event through `notifyFeatures`. */
-  onEvent?(event: string): void
-  /** Returns the rows that handling this event may write, so that whoever causes it can pay for them. */
-  rowsFor?(event: string): number
 }
 
 export interface ConnectedObject {

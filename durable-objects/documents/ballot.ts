@@ -1,20 +1,27 @@
-// Decides when a document needs a checkpoint, which member makes it, and when two votes confirm it.
+// Runs the vote on a document's next checkpoint.
+//
+// The edge cannot decrypt the log, so members must compact it. To keep one member from replacing the content,
+// the edge asks connected members one at a time to compute the checkpoint and sign its hash. Two matching
+// votes confirm it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
-import {
-  EMPTY_ROUND_MS,
-  SELF_CONFIRM_MS,
-  VOTE_TIMEOUT_MS,
-  VOTES_MAX,
-} from '../../protocol/documents/limits.ts'
+import { VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { entryFrom, type LogStore, type Rows, type StoredEntry, storedForm } from './log-store.ts'
 
+/** A round that gets no votes is restarted after this time, since its checkpoint may have been too large. */
+const EMPTY_ROUND_MS = 10 * 60_000
+/** An admin may confirm its own checkpoint if no other member has done so within this time. */
+const SELF_CONFIRM_MS = 30 * DAY_MS
+/** How many unconfirmed votes the edge stores. The oldest is dropped first. */
+const VOTES_MAX = 8
+
 interface Round {
-  /** The checkpoint ends here. */
+  /** The last entry that the checkpoint covers. */
   readonly seq: number
-  /** Votes count only for one version of the roster. */
+  /** The roster version. A roster change invalidates the round. */
   readonly version: number
   readonly openedAtMs: number
   readonly votes: readonly StoredEntry[]
@@ -22,7 +29,7 @@ interface Round {
 
 export interface Voter {
   readonly address: number
-  /** Names the last round in which this socket was asked. A socket votes once in a round. */
+  /** The last round in which this socket was asked to vote. A socket votes at most once per round. */
   asked?: string
   hasVoted?: boolean
 }
@@ -33,7 +40,10 @@ export class Ballot {
   readonly #rows: Rows
   readonly #log: LogStore
   #stored: Round | undefined
-  /** Not stored. An object that wakes asks the next member at once. */
+  /**
+   * The voter we are waiting for. This is not persisted, so after hibernation the next member is asked
+   * immediately.
+   */
   #awaited: { readonly address: number; readonly untilMs: number } | undefined
 
   constructor(rows: Rows, log: LogStore) {
@@ -94,7 +104,7 @@ export class Ballot {
     )
   }
 
-  /** Stores a vote. Returns false if another vote names another checkpoint. */
+  /** Stores a vote. Returns false if it disagrees with an earlier vote. */
   add(voter: Voter, vote: LogEntry): boolean {
     const votes = this.#votes
     voter.hasVoted = true

@@ -1,31 +1,49 @@
-// One object for each shared document. It holds the sockets and the storage for log-server.ts.
-// The platform holds back messages until earlier writes are on disk. So an entry that a client receives is stored.
+// The Durable Object of one shared document. It provides sockets and storage to log-server.ts.
+//
+// Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that a client
+// receives has been stored.
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
+import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { KEPT_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
-import { NO_BYTES } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
   DOCUMENT_CHECKPOINT_ENTRIES,
-  DOCUMENT_COST,
-  DOCUMENT_FRAME_BYTES_MAX,
   DOCUMENT_IDLE_MS,
-  DOCUMENT_RATE,
-  DOCUMENT_SILENCE_MS,
-  DOCUMENT_SOCKETS_MAX,
-  DOCUMENT_UNREAD_MAX,
 } from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { BUSY, LeasedSockets, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
+
+/** Large enough for the largest possible removal. A larger frame closes the socket with `too-large`. */
+const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
+/**
+ * Limits the fan-out of live frames. At the limit, an unauthenticated socket or one of the member with the
+ * most sockets is closed with `edge-busy`.
+ */
+const DOCUMENT_SOCKETS_MAX = 1_000
+/**
+ * The object restarts if its sockets have this many unread bytes in total. An individual slow socket is
+ * closed much earlier.
+ */
+const DOCUMENT_UNREAD_MAX = 32 * MIB
+/**
+ * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`, and its
+ * client reconnects.
+ */
+const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
+const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
+/** A sweep closes sockets that have not pinged for this long, which also removes their awareness states. */
+const DOCUMENT_SILENCE_MS = 30_000
 
 interface LogSettings extends SocketSettings, BookkeeperEnv {
   readonly DOCUMENT_BYTES_MAX?: string | number
@@ -49,7 +67,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
   })
   readonly #budget = new Budget(this.env, Date.now)
   #server = this.#load()
-  /** Whether the last caller had no lease. Only an open edge deletes idle documents. */
+  /**
+   * True if the last caller had no lease, which means the edge is open. Only an open edge deletes idle
+   * documents.
+   */
   #isOpenEdge: boolean | undefined
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
@@ -63,8 +84,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.log.head.seq
   }
 
-  /** Answers POST /v1/documents/sync. Resolves to false if a `read` with this payload would bring nothing. */
-  async hasNews(payload: Uint8Array, isOpenEdge: boolean, payer?: Payer): Promise<boolean> {
+  /**
+   * Handles POST /v1/documents/sync. Resolves to false if a `read` with this payload would return nothing
+   * new.
+   */
+  async hasChanges(payload: Uint8Array, isOpenEdge: boolean, payer?: Payer): Promise<boolean> {
     const request = parseRead(payload)
     const slot = await this.#server.slotOf(request.accessKey)
     if (typeof slot !== 'object') return slot === undefined
@@ -129,7 +153,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     })
   }
 
-  /** A later expiry costs a row, or an address could keep ever more documents alive for nothing. The first was paid with the document. */
+  /**
+   * Charges a row for postponing the expiry, so that one address cannot keep any number of documents alive for
+   * free. The first expiry is included in the cost of the document.
+   */
   #noteUse(payer: Payer): void {
     const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
     if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) return this.#postponeExpiry()
@@ -137,7 +164,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
-  /** The expiry is a little late, so that it is written about once in two days and not with each entry. */
+  /** The extra 1% means that the expiry is rewritten about every two days instead of with every entry. */
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
@@ -160,7 +187,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const cost = DOCUMENT_COST[isLive ? 'live' : frame.kind === 'append' ? 'append' : 'request']
     if (!this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)) return
     if (frame.kind === 'sweep') return void this.sockets.sweep()
-    // After a failed write, the memory may differ from the storage. The object starts again.
+    // After a failed write, memory may no longer match storage, so restart the object.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
@@ -180,11 +207,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return client
   }
 
-  /** Closes a socket of a stranger, or of the member that has the most. So one member cannot lock out the admin. */
+  /**
+   * Frees a socket by closing one that is unauthenticated or belongs to the member with the most sockets.
+   * This keeps one member from locking out the admin.
+   */
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-    // The users of a password are one member. They would only evict each other.
+    // All users of a password count as one member, so they would only evict each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
     if (socket !== undefined) this.sockets.close(socket, 'edge-busy')

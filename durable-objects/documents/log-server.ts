@@ -1,5 +1,8 @@
-// The edge's side of one document: serves the log, checks new entries, and relays live frames.
-// It knows no platform, so the simulator runs it too.
+// The edge's side of one document. It uses no platform APIs, so it also runs in the simulator.
+//
+// The server cannot decrypt anything. It serves the log in pages, checks the signature and the role behind
+// each new entry, relays live frames between members, and asks members for a checkpoint when the log grows
+// long. protocol/documents/README.md specifies the frames and the rules.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
@@ -24,22 +27,27 @@ import {
   CHUNK_BYTES,
   INVITATION_LIFETIME_MS,
   LIVE_BYTES_MAX,
-  NEW_DOCUMENT_COST,
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { Ballot, type Voter } from './ballot.ts'
 import { LogStore, type Rows, sizeOfEntry } from './log-store.ts'
 
-/** Survives while the object sleeps. */
+/**
+ * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the backup
+ * catalog.
+ */
+const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
+
+/** The state of a socket that survives hibernation. */
 export interface SocketRecord extends Voter {
   /** The document's id. */
   readonly id: Uint8Array
   /** The socket's slot in the roster, after a valid `read`. */
   slot?: number | undefined
-  /** True after the socket has read the whole log. It gets new entries. */
+  /** True while the socket has read the whole log. New entries are pushed to such sockets. */
   isCurrent?: boolean
-  /** True from its first last page on. It gets live frames. */
+  /** True once the socket has caught up for the first time. Live frames are relayed to such sockets. */
   isPresent?: boolean
 }
 
@@ -50,7 +58,7 @@ export interface LogClient {
   send(frame: Uint8Array): void
   save(): void
   close(refusal: RefusalCode): void
-  /** Pays for a write from the client's storage budget, or rejects. */
+  /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
   pay?(amount: Amount): Promise<void>
   payer?(): Payer
   /** Tells the storage budget that a checkpoint has replaced this many bytes. */
@@ -64,15 +72,17 @@ export interface LogServerOptions {
   readonly checkpointEntries: number
   nowMs(): number
   random(): number
-  /** Called when a member uses the document. */
+  /** Called whenever a member reads or changes the document. */
   used(client: LogClient): void
 }
 
-/** Room for the nonce, the tag and the MAC. */
+/** Encryption overhead allowed for in a live frame: the nonce, the tag and the MAC. */
 const SEAL_BYTES = 64
-/** Two of the largest blobs fit. Above, the upload that has waited longest is dropped. */
+/**
+ * Enough for two blobs of the maximum size. Beyond that, the upload that has been idle longest is dropped.
+ */
 const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
-/** Uploads wait in memory, which all documents of an isolate share. */
+/** Uploads in progress. The map is global because all documents in an isolate share its memory limit. */
 const uploads = new Map<LogClient, Uint8Array[]>()
 
 export class LogServer {
@@ -81,7 +91,10 @@ export class LogServer {
   readonly #options: LogServerOptions
   readonly #ballot: Ballot
   #requests = Promise.resolve()
-  /** The log takes no edits before this time, so that a writer cannot keep its removal stale. */
+  /**
+   * Edits are rejected until this time, so that a writer cannot block its own removal by appending
+   * constantly.
+   */
   #pausedUntilMs = 0
 
   constructor(options: LogServerOptions) {
@@ -90,7 +103,7 @@ export class LogServer {
     this.#ballot = new Ballot(options.rows, this.log)
   }
 
-  /** Relays live frames at once. Requests wait for each other, because cryptography is asynchronous. */
+  /** Relays live frames immediately. Requests are queued, because verifying them is asynchronous. */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
     if (frame.kind === 'edit' || frame.kind === 'awareness') return void this.#relay(client, frame)
     const done = this.#requests.then(async () => {
@@ -113,7 +126,7 @@ export class LogServer {
     this.#endPresence(client)
   }
 
-  /** Returns the member or invitation that has this access key now. */
+  /** Finds the member or invitation that an access key belongs to. */
   async slotOf(accessKey: Uint8Array): Promise<RosterSlot | 'removed' | undefined> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const slot = this.log.roster.slots.findLast(({ accessHash }) => equalBytes(accessHash, hash))
@@ -142,7 +155,7 @@ export class LogServer {
 
   #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
     if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) return client.close('too-large')
-    // A live edit needs the right to write, because its receivers append it.
+    // A live edit requires write access, because its receivers may append it to the log.
     const isAllowed = kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
     if (isAllowed && client.record.isPresent)
       this.#broadcast(documentFrame(kind, client.record.address, payload), client)
@@ -168,7 +181,10 @@ export class LogServer {
     if (isMember) this.#options.used(client)
   }
 
-  /** The roster comes first. An invitation gets nothing else, so its holder must join to read. */
+  /**
+   * Builds the next page, starting with the roster. An invitation can read only the roster, so its holder
+   * must join to see the content.
+   */
   #page(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this
     const roster: Uint8Array[] = []
@@ -209,21 +225,23 @@ export class LogServer {
     const { bytesMax, nowMs } = this.#options
     if (nowMs() < this.#pausedUntilMs) return 'stale'
     if (log.bytes + sizeOfEntry(entry) > bytesMax) {
-      // A checkpoint that frees little is not worth its upload.
+      // Only ask for a checkpoint if it would free enough space to be worth the upload.
       if (log.tailBytes > bytesMax / 16) this.#ballot.open(nowMs())
       return 'over-quota'
     }
     const isLarge = entry.kind === 'largeEdit'
     if (isLarge && !(await this.#isBlobOf(entry, parts))) return 'needs-blob'
     await client.pay?.(costOf(entry, isLarge ? parts : []))
-    const news = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
+    const frame = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
     log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [])
-    for (const other of this.clients) if (other.record.isCurrent) other.send(news)
+    for (const other of this.clients) if (other.record.isCurrent) other.send(frame)
     this.#options.used(client)
     return 'ok'
   }
 
-  /** Any socket may bring roster entries, because an edge that lost its data knows no member. */
+  /**
+   * Appends a roster entry. Any socket may do this, because an edge that has lost its data knows no members.
+   */
   async #changeRoster(
     client: LogClient,
     entry: LogEntry,
@@ -234,7 +252,8 @@ export class LogServer {
     const { kind } = entry
     const member = this.#memberOf(client)
     const change = await signatures.verifyChange(entry)
-    // After a restore of old data, an admin may bring a join whose link has expired since.
+    // Exempt admins: after a restore from backup, they may re-upload a join whose invitation has since
+    // expired.
     const isLate = kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
     if (change === undefined || isLate) return 'not-allowed'
     const { bytesMax, nowMs } = this.#options
@@ -243,7 +262,8 @@ export class LogServer {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
-    // A writer that filled the log must not block its own removal.
+    // Only optional entries are subject to the full quota, so a writer cannot block its removal by filling
+    // the log.
     const isOptional = kind === 'create' || kind === 'invite'
     if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
@@ -265,7 +285,7 @@ export class LogServer {
 
   async #vote(client: LogClient, vote: LogEntry, parts: readonly Uint8Array[]): Promise<RequestResult> {
     const position = positionOf(vote)
-    // A lazy client does not know the digest.
+    // Requiring the digest proves that the voter has actually read the log.
     if (!this.#ballot.mayVote(client.record) || position.seq !== this.#ballot.seq || !this.log.has(position))
       return 'stale'
     if (blobOf(vote).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) return 'over-quota'
@@ -329,7 +349,7 @@ export class LogServer {
     return isWhole && equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
   }
 
-  /** An empty page that is not the last makes clients read again. */
+  /** Sends an empty page that is not marked as last, which makes clients read again. */
   #announceChange(): void {
     const frame = pageFrame(this.#pageWith({}))
     for (const client of this.clients) {
@@ -372,7 +392,7 @@ export class LogServer {
   }
 }
 
-/** An entry and each part of its blob take one row, which a checkpoint or the expiry deletes later. */
+/** An entry and each part of its blob cost two row writes: one to insert it and one to delete it later. */
 function costOf(entry: LogEntry, parts: readonly Uint8Array[], extra: Amount = NOTHING): Amount {
   const bytes = [entry.content, entry.signature, ...parts].reduce((sum, { length }) => sum + length, 0)
   return { rows: 2 * (1 + parts.length) + extra.rows, bytes: bytes + extra.bytes }

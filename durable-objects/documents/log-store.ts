@@ -1,20 +1,20 @@
-// The stored form of one document: its roster, its checkpoint, and the entries after it.
-// An append writes one row. A document that is only read stores nothing.
+// Storage for one document: its roster, its checkpoint, and the entries after the checkpoint.
+// An append writes one row, and reading a document writes nothing.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   blobOf,
   encodeLogEntry,
   LOG_START,
   type LogEntry,
   type LogPosition,
-  NO_BYTES,
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import { DocumentRoster, type RosterChange } from '../../protocol/documents/roster.ts'
 
-/** The synchronous key-value storage of a Durable Object. The simulator has its own. */
+/** A Durable Object's synchronous key-value storage, or the simulator's equivalent. */
 export interface Rows {
   get<T>(key: string): T | undefined
   put<T>(key: string, value: T): void
@@ -28,7 +28,7 @@ export interface StoredEntry {
 }
 
 interface Head extends LogPosition {
-  /** The bytes of all entries up to this one, deleted ones too. */
+  /** The total size of all entries up to this one, including those that a checkpoint has replaced. */
   readonly total: number
 }
 
@@ -47,7 +47,7 @@ export const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({ ...parse
 
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
 
-/** Returns the bytes that an entry takes of the quota. */
+/** Returns how many bytes an entry counts towards the quota. */
 export function sizeOfEntry(entry: LogEntry): number {
   return (
     entry.content.length + entry.signature.length + (entry.kind === 'largeEdit' ? blobOf(entry).length : 0)
@@ -103,7 +103,7 @@ export class LogStore {
     return found !== undefined && equalBytes(found.digest, digest)
   }
 
-  /** Returns one page. An entry has no signature if a later entry of its signer covers it. */
+  /** Returns one page of entries. A signature is omitted if a later entry by the same signer covers it. */
   entriesAfter(seq: number): Uint8Array[] {
     const entries: LogEntry[] = []
     const uncovered = new Map<string, number>()
@@ -118,12 +118,15 @@ export class LogStore {
     return entries.map(encodeLogEntry)
   }
 
-  /** Seq 0 is the checkpoint. */
+  /** Returns part of a large edit's blob, or of the checkpoint if `seq` is 0. */
   blobPart(seq: number, index: number): Uint8Array | undefined {
     return this.#rows.get(`blob/${seq}/${index}`)
   }
 
-  /** Replaces the entries up to `seq`. The platform writes all rows of one event together. */
+  /**
+   * Replaces the entries up to `seq` with a checkpoint. Cloudflare commits all writes of one event
+   * atomically.
+   */
   compact(seq: number, votes: readonly LogEntry[], parts: readonly Uint8Array[]): void {
     const { digest, total } = this.#headAt(seq) as Head
     for (let old = this.checkpoint.seq + 1; old <= seq; old++) {

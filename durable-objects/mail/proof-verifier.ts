@@ -1,32 +1,35 @@
-// Checks the proofs of puts. The keys are made at first use and kept.
+// Verifies the proof that comes with each put. Keys are derived on first use and cached.
 
 import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
-import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import type { PutRequest } from '../../protocol/mail/frames.ts'
+import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
 
-/** Origins of one edge: its own, and perhaps an old name. */
-const AUDIENCES_KEPT_MAX = 8
+/** An edge normally has one origin, and perhaps a few former ones. */
+const CACHED_AUDIENCES_MAX = 8
 
-/** The owner's access keys, and the keys for challenges of today and yesterday, of the current and the previous secret. */
-const KEYS_KEPT_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
+/**
+ * Room for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the
+ * previous secret.
+ */
+const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
 const subtle = crypto.subtle as unknown as Subtle
 const NO_RESOURCE = new Uint8Array()
 
 export class ProofVerifier {
-  readonly #hash = nativeHash(subtle, keptHmacKeys(subtle, KEYS_KEPT_MAX))
+  readonly #hash = nativeHash(subtle, keptHmacKeys(subtle, CACHED_KEYS_MAX))
   readonly #secrets: PassSecrets
   readonly #mailbox: Uint8Array
   #ring: KeyRing | undefined
-  /** The resource of proofs of work for this mailbox, by audience. */
-  readonly #resources = new Map<string, Uint8Array>()
+  /** The resource that a proof of work for this mailbox must name, by audience. */
+  readonly #resources = new BoundedMap<string, Uint8Array>(CACHED_AUDIENCES_MAX)
 
   constructor(secrets: PassSecrets, mailbox: Uint8Array) {
     this.#secrets = secrets
@@ -45,7 +48,7 @@ export class ProofVerifier {
       hash: this.#hash,
       ring: this.#ring,
       mailbox: this.#mailbox,
-      // Most puts are from contacts and do not need it.
+      // Most puts come from contacts, whose proofs do not name a resource.
       resource: request.proof.kind === 'proofOfWork' ? await this.#resource(audience) : NO_RESOURCE,
     }
     const proven = await verifyProof(context, request, rules, Date.now())
@@ -57,10 +60,8 @@ export class ProofVerifier {
     const key = toBase64url(audience)
     const known = this.#resources.get(key)
     if (known !== undefined) return known
-    const made = await mailResource(this.#hash, audience, this.#mailbox)
-    for (const old of this.#resources.keys())
-      if (this.#resources.size >= AUDIENCES_KEPT_MAX) this.#resources.delete(old)
-    this.#resources.set(key, made)
-    return made
+    const resource = await mailResource(this.#hash, audience, this.#mailbox)
+    this.#resources.set(key, resource)
+    return resource
   }
 }

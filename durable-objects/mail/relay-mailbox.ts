@@ -1,13 +1,22 @@
-// The Durable Object of a mailbox. It gives the mailbox machine (protocol/mail/mailbox/machine.ts) its storage, sockets and alarm, and
-// checks proofs. The platform sends answers only after the writes are on the disk.
+// The Durable Object of one mailbox.
+//
+// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete. This
+// class provides its storage, the owner's socket and the alarm, and does the asynchronous work first:
+// verifying proofs and charging storage budgets. Senders reach it through RPC calls from the Worker.
+//
+// Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed put is on
+// disk.
 
+import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
 import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
@@ -26,14 +35,20 @@ import {
   publicationCost,
   RELEASED_BYTES_MIN,
 } from '../../protocol/mail/cost.ts'
-import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
-import { encodeMail, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import {
+  encodeMail,
+  HELLO_HEADER,
+  helloOf,
+  tryDecodeMail,
+  tryDecodePutRequest,
+} from '../../protocol/mail/frames.ts'
+import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { mailboxGauges } from '../../protocol/mail/mailbox/counters.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
-import { MAILBOX_EVENT } from '../../protocol/mail/mailbox/events.ts'
-import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
+import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
-import { type MailboxPlace, placeOf } from '../../protocol/mail/mailbox/object-name.ts'
+import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import type {
   AccessRules,
   MailboxInput,
@@ -41,40 +56,67 @@ import type {
   PrekeyDraw,
   PutOutcome,
 } from '../../protocol/mail/mailbox/types.ts'
-import { HELLO_HEADER, helloOf } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { MetricsReporter } from '../core/metrics-reporter.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { PassRenewal } from '../core/pass-renewal.ts'
-import { BAD_REQUEST, BUSY, LeasedSockets, type Newcomer, SocketObject } from '../core/sockets.ts'
+import {
+  BAD_REQUEST,
+  BUSY,
+  LeasedSockets,
+  type Newcomer,
+  SocketObject,
+  type SocketSettings,
+} from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import { SEEN_PRECISION_MS, storeDevice, storedDevices } from './device-store.ts'
-import { configOf, type MailboxEnv } from './mailbox-env.ts'
-import { MailboxExpiry } from './mailbox-expiry.ts'
-import { PrekeyDraws } from './prekey-draws.ts'
+import {
+  MailboxExpiry,
+  type MailboxNamespace,
+  SEEN_PRECISION_MS,
+  storeDevice,
+  storedDevices,
+} from './lifecycle.ts'
+import { isRepeated, PrekeyDraws } from './prekeys.ts'
 import { ProofVerifier } from './proof-verifier.ts'
-import { isRepeated } from './publication.ts'
+import { Pusher, type PushSettings } from './push.ts'
 import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
+
+interface MailboxEnv
+  extends MailboxSettings,
+    PushSettings,
+    MetricsEnv,
+    PassSecrets,
+    SocketSettings,
+    BookkeeperEnv {
+  readonly MAILBOXES: MailboxNamespace
+}
+
+const configOf = memoized(Object.keys(MAILBOX_SETTINGS) as (keyof MailboxSettings)[], mailboxConfig)
 
 /** The attachment of the owner's socket. */
 interface OwnerState {
   /** The grant of the owner's pass, which is needed to renew it. */
   readonly grant: Uint8Array
-  /** What the machine saved about this socket. It gets it back when the object wakes. */
+  /** The machine's state for this socket, which is handed back to it after hibernation. */
   state: Uint8Array
 }
 
 interface PutResult {
   readonly outcome: PutOutcome
   /** Undefined if the envelope was refused before it was hashed. */
-  readonly id: Uint8Array | undefined
+  readonly id?: Uint8Array
 }
 
-type Answer = (outcome: PutOutcome) => void
-
-/** For the owner's frames that delete no envelope, priced as in a room. Above: the socket is closed as `flooding`. */
+/**
+ * Rate limit for the owner's frames, except acknowledgements that delete something. It matches the limit in a
+ * room. Exceeding it closes the socket with `flooding`.
+ */
 const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
-/** Puts whose proofs are being verified. Their envelopes take up to 64 MiB, half the memory of an isolate. Above: `rate-limited`. */
+/**
+ * Maximum number of puts being verified at once. Their envelopes can take 64 MiB, half of an isolate's
+ * memory. Further puts are refused as `rate-limited`.
+ */
 const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
 /** Stores how many bytes of prekeys the owner has paid for. */
@@ -84,7 +126,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
   /** Holds at most one socket, which is the owner's. */
   protected readonly sockets: LeasedSockets<OwnerState>
-  readonly #place: MailboxPlace | undefined
+  readonly #mailbox: MailboxAddress | undefined
   readonly #tables: MailboxTables
   readonly #expiry: MailboxExpiry
   readonly #owner: SqliteOwnerStore
@@ -94,18 +136,19 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #renewal: PassRenewal
   readonly #reporter: MetricsReporter
   readonly #budget = new Budget(this.env, Date.now)
+  readonly #pusher = new Pusher(this.ctx, this.env)
   readonly #drops = new DropCounts()
-  #made: MailboxMachine<Answer> | undefined
+  #loadedMachine: MailboxMachine | undefined
   #payingToOpen: Promise<void> | undefined
   #verifying = 0
   #storeFailures = 0
-  /** The last failure of the storage. A put names it if Cloudflare's quota is the cause. */
+  /** The latest storage error. A put rethrows it if it was caused by a Cloudflare quota. */
   #storeError: unknown
   #reportedEvents = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
-    this.#place = placeOf(ctx.id.name)
+    this.#mailbox = parseMailboxName(ctx.id.name)
     this.#tables = new MailboxTables(ctx.storage)
     this.#owner = new SqliteOwnerStore(this.#tables)
     this.#alarm = new Alarm(ctx, this.#tables.exist)
@@ -116,10 +159,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     })
     this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
     this.#renewal = new PassRenewal(env)
-    const source = { kind: 'mailbox', network: this.#place?.network ?? '', name: ctx.id.name ?? '' } as const
+    const source = {
+      kind: 'mailbox',
+      network: this.#mailbox?.network ?? '',
+      name: ctx.id.name ?? '',
+    } as const
     this.#reporter = new MetricsReporter(env, source, () => ({ gauges: this.#gauges() }))
     this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#reporter)
-    this.#proofs = new ProofVerifier(env, this.#place?.id ?? new Uint8Array(SIZES.hash))
+    this.#proofs = new ProofVerifier(env, this.#mailbox?.id ?? new Uint8Array(SIZES.hash))
   }
 
   // ---- the owner's socket -----------------------------------------------------------------------------------
@@ -127,7 +174,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
     const hello = helloOf(newcomer.headers.get(HELLO_HEADER) ?? '')
     const grant = fromBase64url(newcomer.headers.get(GRANT_HEADER) ?? '')
-    if (this.#place === undefined || hello === undefined || grant?.length !== GRANT_BYTES) return BAD_REQUEST
+    if (this.#mailbox === undefined || hello === undefined || grant?.length !== GRANT_BYTES)
+      return BAD_REQUEST
     await this.#open(newcomer.caller.payer)
     if (!this.sockets.admits(newcomer.caller)) return BUSY
     for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
@@ -141,7 +189,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
     this.#sendToOwner([encodeMail(ready)])
-    this.notifyFeatures(MAILBOX_EVENT.ownerConnected)
+    this.#pusher.ownerConnected()
     const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
     this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
     return undefined
@@ -153,9 +201,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (owner === undefined) return
     this.sockets.noteActive(socket)
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
-    const isTooLarge = bytes.length > MAILBOX_MESSAGE_BYTES_MAX
+    const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
-    // The senders' rate limits already bound the acknowledgements that delete something.
+    // Acknowledgements that delete something are not rate limited, because the senders' limits already bound
+    // them.
     if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) return
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
@@ -174,25 +223,25 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#alarm.rang()
     this.sockets.closeExpired()
     this.#receive({ kind: 'wake' })
-    // A mailbox with envelopes has another alarm.
+    // A mailbox that still has envelopes is not abandoned, and has an alarm set for their expiry.
     if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
     await this.#expiry.check(this.sockets.all.size > 0 || this.#verifying > 0, () => {
-      this.#made = undefined
+      this.#loadedMachine = undefined
       return this.#tables.deleteAll()
     })
   }
 
-  // ---- calls of the Worker and of other mailboxes --------------------------------------------
+  // ---- RPC methods, called by the Worker and by other mailboxes ------------------------------
 
   async put(audience: Uint8Array, bytes: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
     const request = tryDecodePutRequest(bytes)
-    if (request === undefined) return refused('malformed')
-    if (!this.#owner.opened) return refused('no-such-mailbox')
-    if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
+    if (request === undefined) return { outcome: refused('malformed') }
+    if (!this.#owner.opened) return { outcome: refused('no-such-mailbox') }
+    if (this.#verifying >= VERIFYING_MAX) return { outcome: refused('rate-limited', BUSY_RETRY_MS) }
     const { priority, ttlS, envelope } = request
-    const featureRows =
-      priority !== 'low' && this.#isOwnerAway ? this.rowsOfFeatures(MAILBOX_EVENT.mailWaits) : 0
-    const cost = envelopeCost(envelope.length, ttlS * 1_000, featureRows)
+    // Messages of low priority, such as receipts, do not wake the owner.
+    const pushRows = priority !== 'low' && this.#isOwnerOffline ? this.#pusher.rowsPerPush : 0
+    const cost = envelopeCost(envelope.length, ttlS * 1_000, pushRows)
     this.#verifying++
     const proven = await this.#proofs
       .verify(request, audience, address, this.#owner.access())
@@ -202,22 +251,20 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       })
       .finally(() => this.#verifying--)
     if (typeof proven === 'string') {
-      this.#machine.tally.noteRefused(proven)
+      this.#machine.counters.noteRefused(proven)
       this.#reporter.changed(payer)
-      return refused(proven)
+      return { outcome: refused(proven) }
     }
     this.sockets.closeExpired()
     this.#storeError = undefined
-    const outcome = await new Promise<PutOutcome>((origin) => {
-      this.#receive({ kind: 'puts', puts: [{ ...proven, origin, priority, ttlMs: ttlS * 1_000, envelope }] })
-    })
+    const put = { ...proven, priority, ttlMs: ttlS * 1_000, envelope }
+    const outcome = this.#receive({ kind: 'put', put }).outcome as PutOutcome
     if (!outcome.ok || outcome.known) {
       this.#budget.refund(payer, cost)
       this.#reporter.changed(payer)
     }
     if (!outcome.ok && quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
-    if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerAway)
-      this.notifyFeatures(MAILBOX_EVENT.mailWaits)
+    if (outcome.ok && !outcome.known && priority !== 'low' && this.#isOwnerOffline) this.#pusher.notify()
     return { outcome, id: proven.id }
   }
 
@@ -228,17 +275,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return page
   }
 
-  /** Returns how many existed, or undefined if the storage failed. */
+  /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
     const storedBytes = () => this.#machine.stats(Date.now()).bytes
     const before = storedBytes()
-    const taken = this.#receive({ kind: 'ack', ids })
+    const { deleted } = this.#receive({ kind: 'ack', ids })
     const freed = before - storedBytes()
     if (freed >= RELEASED_BYTES_MIN) this.ctx.waitUntil(this.#budget.release(freed))
-    return taken
+    return deleted
   }
 
-  /** The Worker has checked the signature. Publishing the same keys again changes nothing. */
+  /** Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no effect. */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#open(payer)
     if (isRepeated(this.#owner, publication)) return this.#owner.oneTimeLeft
@@ -258,7 +305,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.opened ? this.#prekeys.draw(request) : undefined
   }
 
-  /** Repeating the rules is free, so a request that also reads mail does not need a budget. */
+  /**
+   * Setting unchanged rules is free, so that owners can still connect and read mail when their budget is used
+   * up.
+   */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
     const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
@@ -277,7 +327,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const slot = devices.findIndex((device) => device.id === id)
     if (slot < 0) await this.#budget.pay(payer, NEW_DEVICE_COST)
     else {
-      // A known device must be able to read its mail. If it cannot pay, its visit is not noted.
+      // A known device must always be able to read its mail, so if it cannot pay we only skip recording the
+      // visit.
       const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
       const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
       if (!isPaid) return { slot, hasEvicted: false }
@@ -285,10 +336,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return storeDevice(this.ctx.storage, id, Date.now())
   }
 
-  /** Another device of the owner takes over this mailbox. */
+  /** Called when another of the owner's devices takes over this mailbox. */
   deletePrekeys(): void {
     this.#owner.deletePrekeys()
-    this.notifyFeatures(MAILBOX_EVENT.deviceReplaced)
+    this.#pusher.deviceReplaced()
+  }
+
+  subscribe(subscription: Subscription | null): void {
+    this.#pusher.subscribe(subscription)
   }
 
   /** Called by the health route and by tests. Writes nothing. */
@@ -303,47 +358,49 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- internal ------------------------------------------------------------------------------
 
-  /** Made at first use, because many calls do not need it. */
-  get #machine(): MailboxMachine<Answer> {
-    if (this.#made !== undefined) return this.#made
+  /** Created lazily, because many calls do not need the machine and loading its index is expensive. */
+  get #machine(): MailboxMachine {
+    if (this.#loadedMachine !== undefined) return this.#loadedMachine
     const store = new SqliteEnvelopeStore(this.#tables)
-    this.#made = new MailboxMachine(store, configOf(this.env), randomIncarnation())
+    this.#loadedMachine = new MailboxMachine(store, configOf(this.env), randomIncarnation())
     for (const { state } of this.sockets.all.values()) this.#receive({ kind: 'resumed', state })
-    return this.#made
+    return this.#loadedMachine
   }
 
-  /** The close event of an older socket may arrive after the owner has come back, if the object slept in between. */
+  /** After hibernation, an old socket's close event can arrive when the owner has already reconnected. */
   #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) return
     this.#expiry.noteVisit(this.#budget, payer)
-    if (this.#made !== undefined) this.#receive({ kind: 'ownerGone' })
+    if (this.#loadedMachine !== undefined) this.#receive({ kind: 'ownerLeft' })
   }
 
-  /** The socket of a page that a phone has frozen stays open, but its pings stop. */
-  get #isOwnerAway(): boolean {
+  /**
+   * A silent socket counts as offline: when a phone freezes a page, its socket stays open but stops pinging.
+   */
+  get #isOwnerOffline(): boolean {
     const [socket] = this.sockets.all.keys()
     return socket === undefined || this.sockets.isSilent(socket, Date.now())
   }
 
   async #renewPass(socket: WebSocket, { grant }: OwnerState): Promise<void> {
-    if (this.#place !== undefined && this.sockets.areCurrent)
-      sendTo(socket, await this.#renewal.answer(this.#place.id, grant))
+    if (this.#mailbox !== undefined && this.sockets.areCurrent)
+      sendTo(socket, await this.#renewal.answer(this.#mailbox.id, grant))
   }
 
-  /** The owner's window bounds the unread bytes. */
+  /** No backpressure is needed here, because the owner's window bounds the unread bytes. */
   #sendToOwner(frames: readonly Uint8Array[]): void {
     this.sockets.closeExpired()
     for (const message of messagesOf(frames))
       for (const socket of this.sockets.all.keys()) sendTo(socket, message)
   }
 
-  /** Returns how many envelopes were deleted, if the input did that. */
-  #receive(input: MailboxInput<Answer>): number | undefined {
-    let taken: number | undefined
+  /** Runs the machine and performs its effects. Returns the result of a `put` or an `ack`. */
+  #receive(input: MailboxInput) {
+    const result: { outcome?: PutOutcome; deleted?: number } = {}
     const frames: Uint8Array[] = []
     for (const effect of this.#machine.receive(input, Date.now())) {
-      if (effect.kind === 'taken') taken = effect.envelopes
-      else if (effect.kind === 'answer') effect.to(effect.outcome)
+      if (effect.kind === 'deleted') result.deleted = effect.envelopes
+      else if (effect.kind === 'outcome') result.outcome = effect.outcome
       else if (effect.kind === 'storeFailed') {
         this.#storeFailures++
         this.#storeError = effect.error
@@ -357,28 +414,28 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
-    // A connected owner soon acknowledges what it is sent, and one report then covers all of that.
-    const awaitsAck = (input.kind === 'puts' || input.kind === 'hello') && this.sockets.all.size > 0
+    // A connected owner will acknowledge shortly, so wait and cover both changes with one report.
+    const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && this.sockets.all.size > 0
     if (!awaitsAck) this.#reportChanges()
-    return taken
+    return result
   }
 
   /** Reports envelopes that were stored or deleted. Their cost includes these reports. */
   #reportChanges(): void {
-    const { events } = this.#machine.tally
+    const { events } = this.#machine.counters
     if (events !== this.#reportedEvents) this.#reporter.changed(undefined)
     this.#reportedEvents = events
   }
 
   #gauges() {
     if (!this.#owner.opened) return undefined
-    return mailboxGauges(this.#machine.tally.all(), this.#machine.stats(Date.now()))
+    return mailboxGauges(this.#machine.counters.all(), this.#machine.stats(Date.now()))
   }
 
-  /** Creates the mailbox if necessary. Only that costs something. */
+  /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
   async #open(payer: Payer): Promise<void> {
     if (!this.#owner.opened) {
-      // The requests of a first visit arrive together, and share one payment.
+      // The requests of a first visit arrive concurrently, and share one payment.
       this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
       await this.#payingToOpen.finally(() => {
         this.#payingToOpen = undefined
@@ -389,10 +446,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#owner.open()
     this.#reporter.changed(undefined)
   }
-}
-
-function refused(reason: MailRefusal, retryAfterMs = 0): PutResult {
-  return { outcome: { ok: false, reason, retryAfterMs }, id: undefined }
 }
 
 function randomIncarnation(): number {

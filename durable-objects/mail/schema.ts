@@ -1,44 +1,55 @@
-// The tables of a mailbox. `npm run migrations` makes the SQL in migrations/ from this file, and a test compares them.
+// The tables of a mailbox. `npm run migrations` generates the SQL in migrations/ from this file, and a test
+// checks that they match.
 //
-// The platform charges for written rows. So there is no second index, and the mailbox's counts have no row of their own.
-// The key is SQLite's row number. `WITHOUT ROWID` writes as many rows, but inserting 4,000 envelopes of 4 KiB took 1.6 to 2 times as long
-// (three rounds, workerd 1.20261023.1), because inner nodes hold whole rows. A row is used again when its envelope is deleted.
+// Cloudflare bills for rows written, so there are no secondary indexes and the mailbox's counters have no row
+// of their own. The primary key is SQLite's rowid. `WITHOUT ROWID` writes the same number of rows, but its
+// inner nodes hold whole rows: inserting 4,000 envelopes of 4 KiB took 1.6 to 2 times as long (three rounds,
+// workerd 1.20261023.1).
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
 /**
- * One row for each envelope. Deleting an envelope writes a row in any case, so that row is emptied instead and gets the new counts for
- * free. New envelopes go into empty rows first.
+ * One row per envelope. Deleting an envelope costs a row write anyway, so the row is emptied instead and the
+ * updated counters are stored in it for free. New envelopes reuse empty rows first.
  */
 export const envelopes = sqliteTable('envelopes', {
   place: integer().primaryKey(),
-  /** How often counts were written. The row with the highest number has the current ones. 0: no counts. */
+  /**
+   * The revision of `counts`, or 0 if the row has none. The row with the highest revision has the current
+   * counters.
+   */
   counted: integer().notNull(),
-  /** As JSON. */
+  /** The mailbox's counters, as JSON. */
   counts: text().notNull(),
-  /** The envelope's id. This and the next two columns are empty in an empty row. */
+  /** The envelope's id. In an unused row, this column and the next two are empty. */
   id: bytes().notNull(),
-  /** The rest of its metadata, as JSON. */
+  /** The rest of the envelope's metadata, as JSON. */
   head: text().notNull(),
-  /** The last column, so that reading the metadata does not touch its pages. */
+  /** This column comes last, so that reading the metadata does not load the envelope's pages. */
   envelope: bytes().notNull(),
 })
 
-/** One row. None if the mailbox was never opened. */
+/** The owner's access rules, in a single row. The row exists once the mailbox has been opened. */
 export const owners = sqliteTable('owners', {
   one: integer().primaryKey(),
   strangers: integer({ mode: 'boolean' }).notNull(),
-  /** Access keys, one after the other. */
+  /** The access keys, concatenated. */
   keys: bytes().notNull(),
 })
 
-/** The newest publication and the previous one. All one-time prekeys of a publication share its row, so publishing writes one row. */
+/**
+ * The two most recent prekey publications. All one-time prekeys of a publication share its row, so publishing
+ * writes one row.
+ */
 export const publications = sqliteTable('publications', {
   number: integer().primaryKey(),
   /** How many one-time prekeys are left. */
   left: integer().notNull(),
   head: bytes().notNull(),
-  /** Those prekeys with their ids and paths, each after two bytes of length. The first is given out first. */
+  /**
+   * The remaining one-time prekeys in the order they are handed out, each with its id and Merkle path and a
+   * two-byte length prefix.
+   */
   oneTime: bytes().notNull(),
 })

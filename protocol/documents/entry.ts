@@ -1,13 +1,13 @@
 // The layout of entries. README.md in this folder describes each field.
 
-import { Reader, WireError, Writer } from '../core/base/bytes.ts'
-import { concat, SIZES } from '../core/crypto/suite.ts'
+import { WireError } from '../core/base/bytes.ts'
+import * as t from '../core/base/codec.ts'
+import { SIZES } from '../core/crypto/suite.ts'
 
 const FORMAT = 1
-/** An entry stores the index of its kind, and of a role. */
+/** Kinds and roles are encoded as their index in these lists. */
 const KINDS = ['edit', 'largeEdit', 'vote', 'create', 'invite', 'join', 'remove', 'leave'] as const
 export const ROLES = ['read', 'write', 'admin'] as const
-export const NO_BYTES: Uint8Array = new Uint8Array()
 /** The digest of an empty log, and `previous` of a first entry. */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
@@ -17,11 +17,11 @@ export type DocumentRole = (typeof ROLES)[number]
 export interface EntryFields {
   readonly kind: EntryKind
   readonly schema: number
-  /** The number of roster entries that the signer knew. */
+  /** How many roster entries the signer had seen. */
   readonly version: number
-  /** The signer's place in the roster. */
+  /** The number of the signer's slot in the roster. */
   readonly signer: number
-  /** The hash of the roster entry before this one. For an edit: of the signer's edit before it. */
+  /** The hash of the previous roster entry or, in an edit, of the signer's previous edit. */
   readonly previous: Uint8Array
   readonly body: Uint8Array
 }
@@ -35,37 +35,37 @@ export interface LogEntry extends EntryFields {
 
 export const isEdit = ({ kind }: EntryFields) => kind === 'edit' || kind === 'largeEdit'
 
-export function entryContent({ kind, schema, version, signer, previous, body }: EntryFields): Uint8Array {
-  const header = new Writer(40 + body.length)
-    .u8(FORMAT)
-    .u8(KINDS.indexOf(kind))
-    .u16(schema)
-    .u16(version)
-    .u16(signer)
-  return header.bytes(previous).bytes(body).done()
+const CONTENT = t.record({
+  format: t.u8,
+  kind: t.oneOf(...KINDS),
+  schema: t.u16,
+  version: t.u16,
+  signer: t.u16,
+  previous: t.bytes(SIZES.hash),
+  body: t.rest,
+})
+const SIGNED = t.record({ signature: t.sized(t.rest), content: t.rest })
+
+export function entryContent(fields: EntryFields): Uint8Array {
+  return t.encode(CONTENT, { ...fields, format: FORMAT }, 40 + fields.body.length)
 }
 
-export function encodeLogEntry({ signature, content }: Pick<LogEntry, 'signature' | 'content'>): Uint8Array {
-  return new Writer(2 + signature.length + content.length)
-    .u16(signature.length)
-    .bytes(signature)
-    .bytes(content)
-    .done()
+export function encodeLogEntry(entry: Pick<LogEntry, 'signature' | 'content'>): Uint8Array {
+  return t.encode(SIGNED, entry, 2 + entry.signature.length + entry.content.length)
 }
 
-/** Throws a WireError. Its problem is `unknown-type` if the entry is from a newer version of Waypost. */
+/**
+ * Throws a WireError if the entry is malformed. The problem is `unknown-type` if the entry comes from a newer
+ * version of Waypost.
+ */
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
-  const outer = new Reader(bytes)
-  const signature = outer.bytes(outer.u16())
-  const content = outer.rest()
-  const from = new Reader(content)
-  const kind = from.u8() === FORMAT ? KINDS[from.u8()] : undefined
-  if (kind === undefined) throw new WireError('unknown-type')
-  const header = { schema: from.u16(), version: from.u16(), signer: from.u16() }
-  return { kind, ...header, previous: from.bytes(SIZES.hash), body: from.rest(), content, signature }
+  const signed = t.decode(SIGNED, bytes)
+  const [format = FORMAT, kind = 0] = signed.content
+  if (format !== FORMAT || kind >= KINDS.length) throw new WireError('unknown-type')
+  return { ...t.decode(CONTENT, signed.content), ...signed }
 }
 
-/** A place in a log. The digest covers all entries up to `seq`. */
+/** A position in a log. The digest is a running hash of all entries up to `seq`. */
 export interface LogPosition {
   readonly seq: number
   readonly digest: Uint8Array
@@ -73,56 +73,34 @@ export interface LogPosition {
 
 export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
 
-/** Names bytes that are too large for an entry. */
-export interface BlobName {
-  readonly hash: Uint8Array
-  readonly length: number
+const hash = t.bytes(SIZES.hash)
+const BLOB_NAME = t.record({ hash, length: t.u32 })
+const VOTE = t.record({ blob: BLOB_NAME, position: t.record({ seq: t.u32, digest: hash }) })
+
+/** Identifies a blob, which holds data that is too large for an entry. */
+export type BlobName = t.Infer<typeof BLOB_NAME>
+
+/** Encodes the body of a large edit or, if a position is given, of a vote. */
+export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
+  return position === undefined ? t.encode(BLOB_NAME, blob) : t.encode(VOTE, { blob, position })
 }
 
-/** Returns the body of a large edit. With a position: the body of a vote. */
-export function blobBody({ hash, length }: BlobName, position?: LogPosition): Uint8Array {
-  const to = new Writer().bytes(hash).u32(length)
-  return (position === undefined ? to : to.u32(position.seq).bytes(position.digest)).done()
-}
+export const blobOf = ({ body }: EntryFields): BlobName => t.decode(t.extensible(BLOB_NAME), body)
 
-export function blobOf({ body }: EntryFields): BlobName {
-  const from = new Reader(body)
-  return { hash: from.bytes(SIZES.hash), length: from.u32() }
-}
+/** Returns the log position at which a vote's checkpoint ends. */
+export const positionOf = ({ body }: EntryFields): LogPosition => t.decode(VOTE, body).position
 
-/** Returns where the checkpoint of a vote ends. */
-export function positionOf({ body }: EntryFields): LogPosition {
-  const from = new Reader(body)
-  from.bytes(SIZES.hash + 4)
-  const position = { seq: from.u32(), digest: from.bytes(SIZES.hash) }
-  from.end()
-  return position
-}
+const MEMBER_RECORD = t.record({
+  id: hash,
+  signingKey: t.bytes(SIZES.signaturePublicKey),
+  sealingKey: t.bytes(SIZES.kemPublicKey),
+  /** The hash of the key that opens the document's socket. */
+  accessHash: hash,
+})
 
 /** The public keys of a member or an invitation. */
-export interface MemberRecord {
-  readonly id: Uint8Array
-  readonly signingKey: Uint8Array
-  readonly sealingKey: Uint8Array
-  /** The hash of the key that opens the document's socket. */
-  readonly accessHash: Uint8Array
-}
+export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
 
-export function encodeMemberRecord({ id, signingKey, sealingKey, accessHash }: MemberRecord): Uint8Array {
-  return concat([id, signingKey, sealingKey, accessHash])
-}
-
-export function readMemberRecord(from: Reader): MemberRecord {
-  return {
-    id: from.bytes(SIZES.hash),
-    signingKey: from.bytes(SIZES.signaturePublicKey),
-    sealingKey: from.bytes(SIZES.kemPublicKey),
-    accessHash: from.bytes(SIZES.hash),
-  }
-}
-
-export function readRole(from: Reader): DocumentRole {
-  const role = ROLES[from.u8()]
-  if (role === undefined) throw new WireError('bad-value')
-  return role
-}
+export const encodeMemberRecord = (record: MemberRecord): Uint8Array => t.encode(MEMBER_RECORD, record)
+export const readMemberRecord = MEMBER_RECORD.read
+export const readRole = t.oneOf(...ROLES).read

@@ -1,14 +1,20 @@
 // Frames on the socket of a document. Each has 1 byte of type, a number of 4 bytes, and a payload.
 
-import { nameOf, Reader, Writer } from '../core/base/bytes.ts'
+import { Writer } from '../core/base/bytes.ts'
+import * as t from '../core/base/codec.ts'
+import { NO_BYTES } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { type LogPosition, NO_BYTES } from './entry.ts'
 
 /** Prefix of the subprotocol that holds the first `read` frame, in base64url. It saves a round trip. */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
-/** Carry that frame and the checked id from the Worker to the object. A URL can spell one id in many ways. */
+/**
+ * Headers in which the Worker passes the first frame and the validated id to the object. The object cannot
+ * use the URL, which can encode the same id in several ways.
+ */
 export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-document' } as const
-/** `POST /v1/documents/sync` has this for each document: its id, and the payload of a `read` frame. */
+/**
+ * The size of one item in `POST /v1/documents/sync`: a document id followed by the payload of a `read` frame.
+ */
 export const SYNC_ITEM_BYTES = 3 * SIZES.hash + 10
 
 const TYPES = {
@@ -38,58 +44,39 @@ export const RESULTS = [
   'needs-blob',
   'over-quota',
   'not-allowed',
-  /** The vote is stored, but another vote names another checkpoint. */
+  /** The vote was stored, but it disagrees with an earlier vote. */
   'differs',
   /** A storage budget of the edge is used up. */
   'quota',
 ] as const
 export type RequestResult = (typeof RESULTS)[number]
 
-export interface DocumentFrame {
-  readonly kind: keyof typeof TYPES
-  readonly number: number
-  readonly payload: Uint8Array
+const FRAME = t.record({ kind: t.code(TYPES), number: t.u32, payload: t.rest })
+export type DocumentFrame = t.Infer<typeof FRAME>
+
+export function documentFrame(kind: DocumentFrame['kind'], number = 0, payload: Uint8Array = NO_BYTES) {
+  return t.encode(FRAME, { kind, number, payload }, 5 + payload.length)
 }
 
-export function documentFrame(kind: DocumentFrame['kind'], number = 0, payload = NO_BYTES) {
-  return new Writer(5 + payload.length).u8(TYPES[kind]).u32(number).bytes(payload).done()
-}
+export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
 
-export function parseDocumentFrame(bytes: Uint8Array): DocumentFrame | undefined {
-  const kind = nameOf(TYPES, bytes[0] ?? 0)
-  if (kind === undefined || bytes.length < 5) return undefined
-  const from = new Reader(bytes.subarray(1))
-  return { kind, number: from.u32(), payload: from.rest() }
-}
+const hash = t.bytes(SIZES.hash)
 
-/** Says what the client has. */
-export interface ReadRequest extends LogPosition {
-  readonly accessKey: Uint8Array
-  readonly version: number
-  /** The seq of its checkpoint, or 0. */
-  readonly base: number
-}
+/** Tells the edge what the client has: a roster version, a checkpoint (`base`, or 0) and a log position. */
+const READ = t.extensible(
+  t.record({ accessKey: hash, version: t.u16, base: t.u32, seq: t.u32, digest: hash }),
+)
+export type ReadRequest = t.Infer<typeof READ>
 
-export function readFrame({ accessKey, version, base, seq, digest }: ReadRequest) {
-  return documentFrame(
-    'read',
-    0,
-    new Writer().bytes(accessKey).u16(version).u32(base).u32(seq).bytes(digest).done(),
-  )
-}
-
-export function parseRead(payload: Uint8Array): ReadRequest {
-  const from = new Reader(payload)
-  const accessKey = from.bytes(SIZES.hash)
-  return { accessKey, version: from.u16(), base: from.u32(), seq: from.u32(), digest: from.bytes(SIZES.hash) }
-}
+export const readFrame = (request: ReadRequest) => documentFrame('read', 0, t.encode(READ, request))
+export const parseRead = (payload: Uint8Array) => t.decode(READ, payload)
 
 export interface LogPage {
-  /** If false, the client reads on. */
+  /** If false, the client must send another `read`. */
   readonly isLast: boolean
-  /** True if the client's log is not a part of the edge's. The client replaces it. */
+  /** True if the client's log is not a prefix of the edge's, so the client must replace it. */
   readonly isRestart: boolean
-  /** Of the edge's roster, and the hash of its last entry. */
+  /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
   readonly version: number
   readonly rosterHash: Uint8Array
   /** The entries follow this seq. */
@@ -101,30 +88,30 @@ export interface LogPage {
   readonly entries: readonly Uint8Array[]
 }
 
+const entries = t.list(t.sized(t.rest, t.u32), { count: t.u16 })
+const PAGE = t.extensible(
+  t.record({
+    flags: t.u8,
+    version: t.u16,
+    rosterHash: hash,
+    after: t.u32,
+    roster: entries,
+    votes: entries,
+    entries,
+  }),
+)
+
 export function pageFrame(page: LogPage) {
   const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0)
-  const lists = [page.roster, page.votes, page.entries]
-  const to = new Writer(lists.flat().reduce((bytes, entry) => bytes + 4 + entry.length, 64))
-  to.u8(TYPES.page).u32(0).u8(flags).u16(page.version).bytes(page.rosterHash).u32(page.after)
-  for (const list of lists) {
-    to.u16(list.length)
-    for (const entry of list) to.u32(entry.length).bytes(entry)
-  }
+  const size = [page.roster, page.votes, page.entries]
+    .flat()
+    .reduce((sum, { length }) => sum + 4 + length, 64)
+  const to = new Writer(size).u8(TYPES.page).u32(0)
+  PAGE.write({ ...page, flags }, to)
   return to.done()
 }
 
 export function parsePage(payload: Uint8Array): LogPage {
-  const from = new Reader(payload)
-  const list = () => Array.from({ length: from.u16() }, () => from.bytes(from.u32()))
-  const flags = from.u8()
-  return {
-    isLast: (flags & 1) !== 0,
-    isRestart: (flags & 2) !== 0,
-    version: from.u16(),
-    rosterHash: from.bytes(SIZES.hash),
-    after: from.u32(),
-    roster: list(),
-    votes: list(),
-    entries: list(),
-  }
+  const { flags, ...page } = t.decode(PAGE, payload)
+  return { ...page, isLast: (flags & 1) !== 0, isRestart: (flags & 2) !== 0 }
 }

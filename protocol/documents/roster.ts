@@ -1,5 +1,8 @@
-// The members of a document, and the rules for what each may sign. The edge, the client and the
-// simulator decide with this class. It trusts signatures: crypto/signatures.ts checks them first.
+// The members of a document, and the rules for what each may sign.
+//
+// The roster is a hash chain of signed entries. Every creation, invitation and join adds a slot, and every
+// removal starts a new epoch with new keys. The edge and the client both use this class, so they reach the
+// same decisions. It does not check signatures; crypto/signatures.ts does.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
@@ -15,29 +18,38 @@ import {
   readRole,
   ZERO_HASH,
 } from './entry.ts'
-import { DOCUMENT_MEMBERS_MAX, INVITATIONS_MAX } from './limits.ts'
+import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
+
+/**
+ * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits. `invite`
+ * rejects beyond it.
+ */
+const INVITATIONS_MAX = 10_000
 
 /** The read key and the write key of an epoch, encrypted for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
 export interface RosterSlot extends MemberRecord {
-  /** Entries name their signer by this number. It is never used again. */
+  /** Entries identify their signer by this number, which is never reused. */
   readonly number: number
   readonly role: DocumentRole
   /** The first version of the roster that has this slot. */
   readonly since: number
-  /** The first version that no longer has it. */
+  /** The first version that no longer has this slot. */
   until: number
-  /** Set if the slot is an invitation. `atSeconds` is by the clock of the admin. */
+  /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
   readonly invitation?: { readonly by: number; readonly atSeconds: number }
-  /** The newest keys that the slot got. The creator derives its first keys. */
+  /**
+   * The latest keys encrypted for this slot. The creator has none at first, because it derives the initial
+   * keys.
+   */
   envelope?: { readonly epoch: number; readonly bytes: Uint8Array }
 }
 
 interface Epoch {
   readonly since: number
-  /** The read key of the epoch before, encrypted with this epoch's. */
+  /** The previous epoch's read key, encrypted with this epoch's key. */
   readonly previousKey?: Uint8Array
 }
 
@@ -45,12 +57,12 @@ interface Epoch {
 export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   readonly ended?: readonly RosterSlot[]
-  /** Of `create`: the salt of the document's id. Of `join`: the new member's signature. */
+  /** For `create`, the salt of the document's id. For `join`, the new member's signature. */
   readonly proof?: Uint8Array
   readonly rotation?: {
     readonly previousKey: Uint8Array
     readonly envelopes: ReadonlyMap<RosterSlot, Uint8Array>
-    readonly kept: readonly Uint8Array[]
+    readonly retained: readonly Uint8Array[]
   }
 }
 
@@ -58,8 +70,8 @@ export class DocumentRoster {
   readonly entries: LogEntry[] = []
   readonly slots: RosterSlot[] = []
   readonly epochs: Epoch[] = [{ since: 0 }]
-  /** Entries of removed members that an admin listed as valid. */
-  readonly #kept = new Set<string>()
+  /** The hashes of removed members' entries that an admin has declared still valid. */
+  readonly #retained = new Set<string>()
 
   get version(): number {
     return this.entries.length
@@ -78,7 +90,7 @@ export class DocumentRoster {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
-  /** True if a member has left who knows the present keys. */
+  /** True if a member who knows the current keys has left. */
   get needsNewKeys(): boolean {
     return this.entries.slice(this.epochs.at(-1)?.since).some(({ kind }) => kind === 'leave')
   }
@@ -96,7 +108,7 @@ export class DocumentRoster {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
 
-  /** Returns undefined if the roster did not have the signer at the entry's version. */
+  /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */
   signerOf({ signer, version }: EntryFields): RosterSlot | undefined {
     const slot = this.slots[signer]
     return slot && slot.since <= version && version < slot.until && version <= this.version ? slot : undefined
@@ -110,15 +122,18 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns true if the signer was removed, and the removal does not list the entry. So a removed
-   * member cannot add entries with an old version, even with the help of the edge.
+   * Returns true if the signer has been removed and the removal did not retain this entry. This stops a
+   * removed member from backdating entries, even with help from the edge.
    */
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
     const until = this.slots[signer]?.until ?? Number.POSITIVE_INFINITY
-    return until <= (this.epochs.at(-1)?.since ?? 0) && !this.#kept.has(toBase64url(hash))
+    return until <= (this.epochs.at(-1)?.since ?? 0) && !this.#retained.has(toBase64url(hash))
   }
 
-  /** Returns true if two votes make a checkpoint. One member may cast both if it is an admin, or the only member. */
+  /**
+   * Returns true if two votes confirm a checkpoint. One member may cast both if it is an admin or the only
+   * member.
+   */
   confirms(first: EntryFields, second: EntryFields): boolean {
     const votes = [first, second]
     if (!votes.every((vote) => vote.kind === 'vote' && this.allows(vote))) return false
@@ -136,7 +151,8 @@ export class DocumentRoster {
     if (change === undefined) return undefined
     from.end()
     const { added } = change
-    // The edge finds a member by this hash, so a copy would take over the other's sockets.
+    // The edge identifies members by their access hash, so a duplicate could take over another member's
+    // sockets.
     const isCopy = ({ id, accessHash }: RosterSlot) =>
       added !== undefined && equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
     return this.slots.some(isCopy) ? undefined : change
@@ -150,7 +166,7 @@ export class DocumentRoster {
     if (rotation === undefined) return
     this.epochs.push({ since, previousKey: rotation.previousKey })
     for (const [slot, bytes] of rotation.envelopes) slot.envelope = { epoch: this.epoch, bytes }
-    for (const hash of rotation.kept) this.#kept.add(toBase64url(hash))
+    for (const hash of rotation.retained) this.#retained.add(toBase64url(hash))
   }
 
   /** Forgets the entries after this version, but never the creation or a removal. Returns true if it forgot any. */
@@ -172,7 +188,7 @@ export class DocumentRoster {
     const signer = this.signerOf(entry)
     if (signer === undefined) return undefined
     if (signer.invitation !== undefined) return kind === 'join' ? this.#join(signer, from) : undefined
-    // A document with a password has one slot, which all its users share.
+    // The single slot of a password-protected document cannot leave, because all its users share it.
     if (kind === 'leave')
       return signer.number > 0 || signer.role === 'admin' ? { ended: [signer] } : undefined
     if (signer.role !== 'admin') return undefined
@@ -204,11 +220,11 @@ export class DocumentRoster {
     const numbers = Array.from({ length: from.u16() }, () => from.u16())
     const ended = this.active.filter(({ number }) => numbers.includes(number))
     if (ended.includes(signer) || (ended.length === 0 && !this.needsNewKeys)) return undefined
-    const kept = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
+    const retained = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
     const previousKey = from.bytes(PREVIOUS_KEY_BYTES)
     const staying = this.active.filter((slot) => !ended.includes(slot))
     const envelopes = new Map(staying.map((slot) => [slot, from.bytes(KEY_ENVELOPE_BYTES)]))
-    return { ended, rotation: { previousKey, envelopes, kept } }
+    return { ended, rotation: { previousKey, envelopes, retained } }
   }
 
   #envelope(from: Reader) {

@@ -1,40 +1,43 @@
-// What a mailbox's writes cost in storage (protocol/core/edge/budget/machine.ts). Each cost includes the rows that will delete the data, so
-// reading, acknowledging and deleting mail are always free.
+// What a mailbox's writes are charged against the storage budgets (protocol/core/edge/budget/machine.ts).
+// Each cost includes the rows needed to delete the data later, so reading, acknowledging and deleting mail
+// are always free.
 
-import { KIB } from '../core/base/units.ts'
+import { DAY_MS, KIB } from '../core/base/units.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import { MAIL_TTL_MAX_MS } from './limits.ts'
 import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 
-const DAY_MS = 86_400_000
-
-/** For what the owner stores, which stays until the mailbox is abandoned. */
+/** The cost of data that the owner stores, which stays until the mailbox is abandoned. */
 export const ownerCost = (rows: number, bytes = 0): Cost => ({
   rows,
   bytes,
   keptDays: MAILBOX_ABANDONED_MS / DAY_MS,
 })
 
-/** The tables, the access rules, an expiry with its alarm, and entries in the metrics and the list of backups. */
+/**
+ * Covers the tables, the access rules, the expiry and its alarm, and entries in the metrics and the backup
+ * catalog.
+ */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
-/** The device list, and the prekeys and the subscription of a device that is evicted. */
+/** Covers updating the device list, and deleting an evicted device's prekeys and push subscription. */
 export const NEW_DEVICE_COST = ownerCost(4)
-/** The prekeys that are left, and the list of who has drawn. */
+/** Covers updating the remaining prekeys and the list of draws. */
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * The new publication, the one that it replaces, the list of who has drawn, and the note of what was paid. A mailbox keeps two
- * publications, so its owner pays for the bytes of no more than two.
+ * Covers the new publication, deleting the one it replaces, clearing the list of draws, and recording what was
+ * paid. A mailbox retains two publications, so its owner never pays for the bytes of more than two.
  */
 export const publicationCost = (bytes: number, paidBytes: number) =>
   ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
 
-/** An acknowledgement that deletes this many bytes is reported to the ledger, which takes a request and a row. */
+/** Freed space is only credited to the budget from this size, because doing so costs a request and a row. */
 export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**
- * An envelope is written and deleted, the metrics store both changes, and it may set the alarm. One that expires within a day may also make the alarm ring and be set
- * again. `extraRows` are those of other features, such as push.
+ * Covers writing and deleting the envelope, a metrics report for each, and setting the alarm. An envelope
+ * that expires within a day may also cause the alarm to fire and be set again. `extraRows` is for a push
+ * notification.
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
   return {

@@ -1,17 +1,18 @@
-// Encodes and decodes the content of an envelope. README.md has the layout. Decoding returns undefined if the bytes are invalid.
+// Encodes and decodes the plaintext of an envelope. README.md describes the layout.
 
-import { Reader, WireError, Writer } from '../core/base/bytes.ts'
+import { Writer } from '../core/base/bytes.ts'
+import * as t from '../core/base/codec.ts'
+import { ACCESS_KEY_BYTES } from './limits.ts'
 
 export const MESSAGE_ID_BYTES = 16
-export const ACCESS_KEY_BYTES = 32
 
 export type ReceiptState = 'delivered' | 'read' | 'failed'
 
 export interface MailMessage {
   readonly id: Uint8Array
-  /** By the sender's clock. */
+  /** When the message was sent, by the sender's clock. */
   readonly sentAtMs: number
-  /** The message as its channel encodes it. Mail does not read it. */
+  /** The message as encoded by its channel. It is opaque to mail. */
   readonly data: Uint8Array
 }
 
@@ -30,99 +31,52 @@ export interface Content {
   readonly message?: MailMessage | undefined
   readonly part?: MailPart | undefined
   readonly receipts?: readonly MailReceipt[] | undefined
-  /** Our access key. With it the peer writes to us without a proof of work. */
-  readonly card?: Uint8Array | undefined
+  /** The sender's access key, with which the recipient can reply without a proof of work. */
+  readonly accessKey?: Uint8Array | undefined
 }
 
-const SECTION = { message: 1, part: 2, receipts: 3, card: 4 } as const
+const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4 } as const
 const STATES = { delivered: 1, read: 2, failed: 3 } as const
 const SECTION_BYTES = 5
-/** Without the data. */
-const MESSAGE_BYTES = MESSAGE_ID_BYTES + 8
-const PART_BYTES = MESSAGE_BYTES + 4
-
-/** Bytes that a part adds to its data. */
-export const PART_OVERHEAD_BYTES = SECTION_BYTES + PART_BYTES
-export const CARD_BYTES = SECTION_BYTES + ACCESS_KEY_BYTES
+/** Bytes that a part adds to its data: the section header, the id, the time, the index and the count. */
+export const PART_OVERHEAD_BYTES = SECTION_BYTES + MESSAGE_ID_BYTES + 8 + 4
+export const ACCESS_KEY_SECTION_BYTES = SECTION_BYTES + ACCESS_KEY_BYTES
 export const RECEIPTS_OVERHEAD_BYTES = SECTION_BYTES
 export const RECEIPT_BYTES = 1 + MESSAGE_ID_BYTES
 
-export function encodeContent({ message, part, receipts, card }: Content): Uint8Array<ArrayBuffer> {
+const messageId = t.bytes(MESSAGE_ID_BYTES)
+const MESSAGE = t.record({ id: messageId, sentAtMs: t.u64, data: t.rest })
+const PART = t.checked(
+  t.record({ id: messageId, sentAtMs: t.u64, index: t.u16, count: t.u16, bytes: t.rest }),
+  ({ index, count }) => index < count,
+)
+const RECEIPTS = t.list(t.record({ state: t.code(STATES), id: messageId }))
+const ACCESS_KEY = t.bytes(ACCESS_KEY_BYTES)
+const SECTIONS = t.list(t.record({ type: t.u8, body: t.sized(t.rest, t.u32) }))
+
+export function encodeContent({ message, part, receipts, accessKey }: Content): Uint8Array<ArrayBuffer> {
   const to = new Writer(256)
-  if (message !== undefined) {
-    to.u8(SECTION.message).u32(MESSAGE_BYTES + message.data.length)
-    to.bytes(message.id).u64(message.sentAtMs).bytes(message.data)
-  }
-  if (part !== undefined) {
-    to.u8(SECTION.part).u32(PART_BYTES + part.bytes.length)
-    to.bytes(part.id).u64(part.sentAtMs).u16(part.index).u16(part.count).bytes(part.bytes)
-  }
-  if (receipts !== undefined && receipts.length > 0) {
-    to.u8(SECTION.receipts).u32(receipts.length * RECEIPT_BYTES)
-    for (const { id, state } of receipts) to.u8(STATES[state]).bytes(id)
-  }
-  if (card !== undefined) to.u8(SECTION.card).u32(ACCESS_KEY_BYTES).bytes(card)
+  if (message) t.sized(MESSAGE, t.u32).write(message, to.u8(SECTION.message))
+  if (part) t.sized(PART, t.u32).write(part, to.u8(SECTION.part))
+  if (receipts?.length) t.sized(RECEIPTS, t.u32).write(receipts, to.u8(SECTION.receipts))
+  if (accessKey) t.sized(ACCESS_KEY, t.u32).write(accessKey, to.u8(SECTION.accessKey))
   return to.done()
 }
 
+/** Skips sections of unknown types. Returns undefined if the content is malformed. */
 export function tryDecodeContent(bytes: Uint8Array): Content | undefined {
-  try {
-    return decodeContent(new Reader(bytes))
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
-  }
-}
-
-type Draft = { -readonly [Field in keyof Content]: Content[Field] } & { receipts?: MailReceipt[] }
-
-function decodeContent(from: Reader): Content {
-  const content: Draft = {}
-  while (from.remaining > 0) {
-    const type = from.u8()
-    const section = new Reader(from.bytes(from.u32()))
-    switch (type) {
-      case SECTION.message:
-        if (content.message !== undefined || content.part !== undefined) throw twice()
-        content.message = { ...readName(section), data: section.rest() }
-        break
-      case SECTION.part:
-        if (content.message !== undefined || content.part !== undefined) throw twice()
-        content.part = readPart(section)
-        break
-      case SECTION.receipts:
-        content.receipts ??= []
-        readReceipts(section, content.receipts)
-        break
-      case SECTION.card:
-        content.card = section.bytes(ACCESS_KEY_BYTES)
-        section.end()
-        break
+  return t.unlessMalformed(() => {
+    const content: { -readonly [Field in keyof Content]: Content[Field] } = {}
+    const receipts: MailReceipt[] = []
+    for (const { type, body } of t.decode(SECTIONS, bytes)) {
+      const isData = type === SECTION.message || type === SECTION.part
+      if (isData && (content.message || content.part)) t.badValue()
+      if (type === SECTION.message) content.message = t.decode(MESSAGE, body)
+      else if (type === SECTION.part) content.part = t.decode(PART, body)
+      else if (type === SECTION.receipts)
+        for (const receipt of t.decode(RECEIPTS, body)) receipts.push(receipt)
+      else if (type === SECTION.accessKey) content.accessKey = t.decode(ACCESS_KEY, body)
     }
-  }
-  return content
-}
-
-function readName(from: Reader): { id: Uint8Array; sentAtMs: number } {
-  const id = from.bytes(MESSAGE_ID_BYTES)
-  return { id, sentAtMs: from.u64() }
-}
-
-function readPart(from: Reader): MailPart {
-  const part = { ...readName(from), index: from.u16(), count: from.u16(), bytes: from.rest() }
-  if (part.index >= part.count) throw new WireError('bad-value')
-  return part
-}
-
-function readReceipts(from: Reader, receipts: MailReceipt[]): void {
-  while (from.remaining > 0) {
-    const number = from.u8()
-    const state = (Object.keys(STATES) as ReceiptState[]).find((state) => STATES[state] === number)
-    if (state === undefined) throw new WireError('bad-value')
-    receipts.push({ state, id: from.bytes(MESSAGE_ID_BYTES) })
-  }
-}
-
-function twice(): WireError {
-  return new WireError('bad-value')
+    return receipts.length > 0 ? { ...content, receipts } : content
+  })
 }

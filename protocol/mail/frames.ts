@@ -1,180 +1,129 @@
-// Encodes and decodes the frames of a mailbox socket. They are not in codec.ts, so clients without a mailbox do not
-// load them. decodeMail throws only WireError.
+// The frames of a mailbox socket, and the body of a put request. mailbox/README.md shows their bytes.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/layout.ts'
-import { nameOf, Reader, WireError, Writer } from '../core/base/bytes.ts'
-import type { Priority } from '../core/base/priority-queue.ts'
-import { MAIL_FRAME, MAIL_PROOF } from './frame-types.ts'
+import * as t from '../core/base/codec.ts'
+import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
+import { PRIORITIES } from '../core/base/priority-queue.ts'
+import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
-import { readPriority, writePriority } from './priority-byte.ts'
 
 export const ENVELOPE_ID_BYTES = 16
-const ACCESS_MAC_BYTES = 16
-/** A reader's position in a mailbox. Only the mailbox reads its content (protocol/mail/mailbox/cursor.ts). */
+/** The size of a read position. Cursors are opaque to everyone but the mailbox (mailbox/cursor.ts). */
 export const CURSOR_BYTES = 34
 
-export type Proof =
-  | { readonly kind: 'access'; readonly day: number; readonly mac: Uint8Array }
-  | { readonly kind: 'proofOfWork'; readonly challenge: Uint8Array; readonly proofOfWork: Uint8Array }
+/**
+ * Frame numbers, which are never reused. The core's frames `batch`, `refusal`, `passWanted` and `pass` travel
+ * on the same socket, so these numbers must differ from theirs.
+ */
+export const MAIL_FRAME = { hello: 0x60, ready: 0x61, envelope: 0x65, ack: 0x66, prekeysLeft: 0x67 } as const
 
-/** A request to store an envelope. It is the body of `POST /v1/mailboxes/:id/messages`. */
-export interface PutRequest {
-  readonly priority: Priority
-  readonly ttlS: number
-  readonly proof: Proof
-  readonly envelope: Uint8Array
-}
+/** The ways in which a sender can prove that it may write to a mailbox. */
+export const MAIL_PROOF = { access: 1, proofOfWork: 2 } as const
 
-export interface HelloFrame {
-  readonly kind: 'hello'
-  readonly version: number
-  readonly envelopes: number
-  readonly bytes: number
-  /** Empty: read from the beginning. */
-  readonly cursor: Uint8Array
-}
-export interface ReadyFrame {
-  readonly kind: 'ready'
-  readonly version: number
-  readonly keepAliveMs: number
-  readonly stored: number
-  readonly oneTimeLeft: number
-}
-export interface EnvelopeFrame {
-  readonly kind: 'envelope'
-  readonly id: Uint8Array
-  readonly priority: Priority
-  readonly hour: number
-  /** The cursor for the next `hello`, if this is the last envelope that arrives before a reconnect. */
-  readonly cursor: Uint8Array
-  readonly envelope: Uint8Array
-}
-export interface MailAckFrame {
-  readonly kind: 'ack'
-  readonly ids: readonly Uint8Array[]
-}
-export interface PrekeysLeftFrame {
-  readonly kind: 'prekeysLeft'
-  readonly left: number
-}
+/** Why a mailbox refused a put. */
+export const MAIL_REFUSALS = [
+  'malformed', // the layout is wrong, or the envelope has none of the four sizes
+  'too-large', // larger than the largest envelope
+  'over-quota', // the mailbox is full for this priority and kind of sender
+  'rate-limited', // too many envelopes or bytes; retry after the given delay
+  'bad-access', // the MAC is for another key, day, mailbox or envelope
+  'bad-proof-of-work', // the proof of work is invalid, or is for another challenge, mailbox or envelope
+  'stale-proof-of-work', // the challenge has expired; fetch a new one
+  'blocked', // the owner accepts no mail from strangers
+  'no-such-mailbox', // the owner has never opened this mailbox
+  'internal', // the mailbox failed; retry
+  'quota', // a storage budget of the edge, or a limit of its Cloudflare plan, is used up
+] as const
+export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 
-export type MailFrame = HelloFrame | ReadyFrame | EnvelopeFrame | MailAckFrame | PrekeysLeftFrame
-export type MailFrameKind = MailFrame['kind']
-type FrameOf<Kind extends MailFrameKind> = Extract<MailFrame, { kind: Kind }>
+export const priorityCodec = t.oneOf(...PRIORITIES)
+const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 
-interface Layout<F> {
-  write(frame: F, to: Writer): void
-  read(from: Reader): F
-}
+const FRAME = t.union(
+  {
+    /** From the owner, in the upgrade request: its window, and a cursor. An empty cursor reads everything. */
+    hello: { version: t.u8, envelopes: t.u32, bytes: t.u32, cursor: t.rest },
+    /** The mailbox's first frame. Later versions may add fields. */
+    ready: t.extensible(t.record({ version: t.u8, keepAliveMs: t.u32, stored: t.u32, oneTimeLeft: t.u16 })),
+    /** To the owner. After a reconnect, sending `cursor` in `hello` resumes after this envelope. */
+    envelope: {
+      id: envelopeId,
+      priority: priorityCodec,
+      hour: t.u32,
+      cursor: t.bytes(CURSOR_BYTES),
+      envelope: t.rest,
+    },
+    /** The owner has stored these envelopes, so the mailbox can delete them. */
+    ack: { ids: t.list(envelopeId, { max: MAILBOX_ACK_IDS_MAX }) },
+    /** Sent to the owner when few one-time prekeys are left. */
+    prekeysLeft: { left: t.u16 },
+  },
+  { numbers: MAIL_FRAME },
+)
+export type MailFrame = t.Infer<typeof FRAME>
+export type HelloFrame = Extract<MailFrame, { kind: 'hello' }>
+export type EnvelopeFrame = Extract<MailFrame, { kind: 'envelope' }>
 
-/** Buffer sizes for the fields of a frame, with and without an envelope. A buffer that need not grow is copied once. */
-const FIELDS_BYTES_MOST = 160
-const FIELDS_SMALL_BYTES = 16
+const PROOF = t.union(
+  {
+    access: { day: t.u32, mac: t.bytes(16) },
+    proofOfWork: { challenge: t.bytes(CHALLENGE_BYTES), proofOfWork: t.bytes(PROOF_OF_WORK_BYTES) },
+  },
+  { numbers: MAIL_PROOF },
+)
+export type Proof = t.Infer<typeof PROOF>
+
+/** The body of `POST /v1/mailboxes/:id/messages`. */
+const PUT_REQUEST = t.record({ priority: priorityCodec, ttlS: t.u32, proof: PROOF, envelope: t.rest })
+export type PutRequest = t.Infer<typeof PUT_REQUEST>
+
+/** Room for the fields in front of an envelope, so that the buffer never has to grow. */
+const FIELDS_BYTES_MAX = 160
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {
-  const bytes = 'envelope' in frame ? FIELDS_BYTES_MOST + frame.envelope.length : FIELDS_SMALL_BYTES
-  const to = new Writer(bytes).u8(MAIL_FRAME[frame.kind])
-  const layout = LAYOUTS[frame.kind] as Layout<MailFrame>
-  layout.write(frame, to)
-  return to.done()
+  return t.encode(FRAME, frame, frame.kind === 'envelope' ? FIELDS_BYTES_MAX + frame.envelope.length : 32)
 }
 
-/** Byte fields of the frame are views of `bytes`. */
-export function decodeMail(bytes: Uint8Array): MailFrame {
-  const from = new Reader(bytes)
-  const kind = nameOf(MAIL_FRAME, from.u8())
-  if (kind === undefined) throw new WireError('unknown-type')
-  const frame = (LAYOUTS[kind] as Layout<MailFrame>).read(from)
-  from.end()
-  return frame
-}
-
-export function tryDecodeMail(bytes: Uint8Array): MailFrame | undefined {
-  return attempt(() => decodeMail(bytes))
-}
+/** Throws a WireError if the frame is malformed. Its byte fields are views of `bytes`. */
+export const decodeMail = (bytes: Uint8Array) => t.decode(FRAME, bytes)
+export const tryDecodeMail = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
 
 export function encodePutRequest(request: PutRequest): Uint8Array<ArrayBuffer> {
-  const to = new Writer(FIELDS_BYTES_MOST + request.envelope.length)
-  writeRequest(request, to)
-  return to.done()
+  return t.encode(PUT_REQUEST, request, FIELDS_BYTES_MAX + request.envelope.length)
 }
 
-export function tryDecodePutRequest(bytes: Uint8Array): PutRequest | undefined {
-  return attempt(() => readRequest(new Reader(bytes)))
+export const tryDecodePutRequest = (bytes: Uint8Array) => t.tryDecode(PUT_REQUEST, bytes)
+
+// The upgrade request that opens a mailbox socket. The owner sends its hello and its pass as subprotocols.
+// The Worker checks that the pass belongs to the owner, and forwards the hello to the object in a header that
+// clients cannot set.
+
+/** Prefix of the subprotocol that carries the owner's `hello`. */
+const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
+
+/** The header in which the Worker forwards the owner's hello after checking the pass. */
+export const HELLO_HEADER = 'x-waypost-hello'
+
+/** Returns the subprotocols that an owner offers. */
+export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
+  return [
+    SUBPROTOCOL,
+    MAIL_SUBPROTOCOL_PREFIX + toBase64url(encodeMail(hello)),
+    PASS_SUBPROTOCOL_PREFIX + pass,
+  ]
 }
 
-function attempt<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
+/** Returns the hello among the offered subprotocols. Returns undefined if there is no valid one. */
+export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
+  for (const part of (offered ?? '').split(',')) {
+    const token = part.trim()
+    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
   }
+  return undefined
 }
 
-function writeRequest({ priority, ttlS, proof, envelope }: PutRequest, to: Writer): void {
-  writePriority(to, priority).u32(ttlS).u8(MAIL_PROOF[proof.kind])
-  if (proof.kind === 'access') to.u32(proof.day).bytes(proof.mac)
-  else to.bytes(proof.challenge).bytes(proof.proofOfWork)
-  to.bytes(envelope)
-}
-
-function readRequest(from: Reader): PutRequest {
-  const [priority, ttlS, proof] = [readPriority(from), from.u32(), readProof(from)]
-  return { priority, ttlS, proof, envelope: from.rest() }
-}
-
-function readProof(from: Reader): Proof {
-  const kind = nameOf(MAIL_PROOF, from.u8())
-  switch (kind) {
-    case 'access':
-      return { kind, day: from.u32(), mac: from.bytes(ACCESS_MAC_BYTES) }
-    case 'proofOfWork':
-      return { kind, challenge: from.bytes(CHALLENGE_BYTES), proofOfWork: from.bytes(PROOF_OF_WORK_BYTES) }
-    case undefined:
-      throw new WireError('bad-value')
-  }
-}
-
-const LAYOUTS: { readonly [Kind in MailFrameKind]: Layout<FrameOf<Kind>> } = {
-  hello: {
-    write: (f, to) => to.u8(f.version).u32(f.envelopes).u32(f.bytes).bytes(f.cursor),
-    read: (from) => ({
-      kind: 'hello',
-      version: from.u8(),
-      envelopes: from.u32(),
-      bytes: from.u32(),
-      cursor: from.rest(),
-    }),
-  },
-  ready: {
-    write: (f, to) => to.u8(f.version).u32(f.keepAliveMs).u32(f.stored).u16(f.oneTimeLeft),
-    read: (from) => {
-      const [version, keepAliveMs, stored, oneTimeLeft] = [from.u8(), from.u32(), from.u32(), from.u16()]
-      from.rest() // Lax: later versions may add fields
-      return { kind: 'ready', version, keepAliveMs, stored, oneTimeLeft }
-    },
-  },
-  envelope: {
-    write: (f, to) => writePriority(to.bytes(f.id), f.priority).u32(f.hour).bytes(f.cursor).bytes(f.envelope),
-    read: (from) => {
-      const [id, priority, hour] = [from.bytes(ENVELOPE_ID_BYTES), readPriority(from), from.u32()]
-      return { kind: 'envelope', id, priority, hour, cursor: from.bytes(CURSOR_BYTES), envelope: from.rest() }
-    },
-  },
-  ack: {
-    write: (f, to) => {
-      for (const id of f.ids) to.bytes(id)
-    },
-    read: (from) => {
-      const ids: Uint8Array[] = []
-      if (from.remaining > ENVELOPE_ID_BYTES * MAILBOX_ACK_IDS_MAX) throw new WireError('bad-value')
-      while (from.remaining > 0) ids.push(from.bytes(ENVELOPE_ID_BYTES))
-      return { kind: 'ack', ids }
-    },
-  },
-  prekeysLeft: {
-    write: (f, to) => to.u16(f.left),
-    read: (from) => ({ kind: 'prekeysLeft', left: from.u16() }),
-  },
+export function helloOf(encoded: string): HelloFrame | undefined {
+  const bytes = fromBase64url(encoded)
+  const frame = bytes && tryDecodeMail(bytes)
+  return frame?.kind === 'hello' ? frame : undefined
 }

@@ -1,69 +1,132 @@
 // Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a client keeps.
 
-import { KIB } from '../core/base/units.ts'
+import { KIB, MIB } from '../core/base/units.ts'
+
+// Limits of mail on the client: the outbox, the inbox, and the stored state.
 
 /**
- * The sizes that an envelope can have. Each is four times the one before, so an observer learns one of four numbers. A page of text fits
- * the smallest. A first message needs the second, because it includes its sender's key and signature. Content that does not fit the largest
- * causes a RangeError.
+ * If a link has delivered nothing for this long, its waiting messages are also sent by mail. The peer may
+ * have crashed, and detecting that takes longer than the default timeout of `send()`.
+ */
+export const MAIL_LINK_STALL_MS = 5_000
+/** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
+export const MAIL_RETRY_BASE_MS = 1_000
+export const MAIL_RETRY_MAX_MS = 300_000
+/**
+ * Maximum size of a mailed message, which fits in four of the largest envelopes. Larger data fails with
+ * `too-large`, and should use a stream.
+ */
+export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
+/**
+ * Maximum number of parts in one message. Another implementation may use 64 KiB envelopes, and would need 15
+ * of them for the largest message.
+ */
+export const MAIL_PARTS_MAX = 16
+/**
+ * Maximum number of incomplete messages from one peer and from all peers. Beyond either, the oldest is
+ * dropped as `too-much-held`.
+ */
+export const MAIL_PARTIALS_OF_PEER_MAX = 4
+export const MAIL_INBOX_BYTES_MAX = 32 * MIB
+/**
+ * Maximum number of peers with stored sessions, at a few KiB each. Beyond it, the client evicts the least
+ * recently used peer that it has never written to. If there is none, it drops messages from new peers as
+ * `too-much-held`.
+ */
+export const MAIL_PEERS_MAX = 4_096
+/** Receipts wait this long, so that they can share an envelope with other receipts or with the next message to the peer. */
+export const MAIL_RECEIPT_DELAY_MS = 2_000
+/** Maximum number of receipts in one envelope. */
+export const MAIL_RECEIPTS_MAX = 100
+
+/**
+ * Envelopes are padded to one of these sizes, so an observer learns little about a message's length. A page
+ * of text fits the smallest. A first message needs the second, because it includes the sender's key and
+ * signature.
  */
 export const MAIL_ENVELOPE_CLASSES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
 export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
 /**
- * How long a mailbox keeps an envelope by default: a week, because people are often away that long. A TTL outside the limits below is moved
- * to the nearest one, and the sender learns the result from `stored`.
+ * The default, minimum and maximum time for which a mailbox stores an envelope. The default is a week,
+ * because people are often offline that long. Other values are clamped, and the response tells the sender the
+ * actual expiry.
  */
 export const MAIL_TTL_MS = 604_800_000
 export const MAIL_TTL_MIN_MS = 60_000
 export const MAIL_TTL_MAX_MS = 2_592_000_000
 
 /**
- * One-time prekeys in one publication: 89 KiB to publish, 0.2 s to make in JavaScript, and enough for one new contact a day for two months.
+ * The number of one-time prekeys in a publication. They take 89 KiB and 0.2 s to generate in JavaScript, and
+ * last two months at one new contact a day.
  */
 export const MAIL_ONE_TIME_MAX = 64
-/** How long a signed prekey is valid. New senders can reach a peer that is offline for up to a month. After it: `expired`. */
+/** How long a signed prekey is valid, and so how long an offline peer stays reachable for new senders. */
 export const MAIL_PREKEY_MS = 30 * 24 * 3_600_000
-/** How often an online owner publishes a new signed prekey. This limits for how long new sessions use a stolen one. */
+/**
+ * How often an online owner publishes a new signed prekey. This limits how long new sessions would use a
+ * stolen one.
+ */
 export const MAIL_PREKEY_ROTATION_MS = 7 * 24 * 3_600_000
-/** How late a message may arrive: as long as mailboxes keep it. Keys of skipped messages are deleted after this time. */
+/**
+ * How late a message may arrive, which matches the maximum TTL. Keys for skipped messages are deleted after
+ * this time.
+ */
 export const MAIL_LATE_MS = 30 * 24 * 3_600_000
-/** How long a sender repeats its introduction while the peer does not answer. After it, the sender needs a new bundle. */
+/**
+ * How long a sender keeps including its introduction while the peer has not replied. After that it needs a
+ * new prekey bundle.
+ */
 export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
-/** How far clocks may differ. The most common mistake is a wrong time zone. Prekeys from further in the future are `too-early`. */
+/**
+ * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys dated
+ * further ahead are rejected as `too-early`.
+ */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
- * Signed prekeys that an owner keeps. Weekly rotation needs seven, because introductions are repeated and arrive late. A forged envelope
- * costs one decapsulation for each. Above the limit the oldest is deleted.
+ * How many signed prekeys an owner retains. Weekly rotation needs seven, because introductions are repeated
+ * and arrive late. A forged envelope costs one decapsulation per retained key.
  */
-export const MAIL_SIGNED_KEPT_MAX = 8
+export const MAIL_SIGNED_RETAINED_MAX = 8
 /**
- * One-time prekeys that an owner keeps, 44 bytes each: those of as many publications as it keeps signed prekeys. Above the limit the oldest
- * are deleted.
+ * How many one-time prekeys an owner retains, at 44 bytes each: one publication's worth for each retained
+ * signed prekey.
  */
-export const MAIL_ONE_TIME_KEPT_MAX = MAIL_SIGNED_KEPT_MAX * MAIL_ONE_TIME_MAX
+export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TIME_MAX
 /**
- * Sessions that began without a one-time prekey, 20 bytes each. They are remembered until their signed prekey is erased, because they
- * reveal replays. Above the limit new ones are refused as `too-much-held`.
+ * How many sessions that began without a one-time prekey are remembered, at 20 bytes each. They are needed to
+ * detect replays until their signed prekey is erased. Further ones are refused as `too-much-held`.
  */
 export const MAIL_REMEMBERED_MAX = 8_192
-/** The same for one sender. Four devices that begin a session each week need 40. Above the limit: `too-much-held`. */
+/**
+ * The share of `MAIL_REMEMBERED_MAX` that one sender can use. Four devices that each start a session every
+ * week need 40.
+ */
 export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
- * Sessions with one peer: two if both sides wrote first at the same time, and two more after a lost state. Above the limit the least
- * recently used one is deleted.
+ * Maximum number of sessions with one peer: two if both sides wrote first at the same time, and two more if
+ * one of them lost its state. The least recently used is deleted first.
  */
 export const MAIL_SESSIONS_MAX = 4
 /**
- * Keys kept for late messages of one peer, 45 KB. Above the limit the oldest are deleted. Also the number of messages that may be missing
- * in a row, which costs 2,000 hashes. Above it: `too-far`.
+ * How many keys for one peer's late messages are retained (45 KB). This is also the longest gap allowed in a
+ * chain, which costs 2,000 hashes to skip. A longer gap is dropped as `too-far`.
  */
 export const MAIL_SKIPPED_MAX = 1_000
 /**
- * Turns of a session that may still get late messages. Each costs one HMAC for every envelope that arrives. Above the limit the oldest is
- * deleted.
+ * How many past turns of a session can still receive late messages. Each costs one HMAC for every incoming
+ * envelope.
  */
 export const MAIL_CHAINS_MAX = 6
-/** Devices of one identity. Each costs a sender one more envelope. Above the limit a new device evicts the least recently seen one. */
+/**
+ * Maximum number of devices per identity. Each costs senders one more envelope. A new device evicts the least
+ * recently seen one.
+ */
 export const MAIL_DEVICES_MAX = 4
-/** A device gets no new mail if another one was seen this much later. Its envelopes would expire unread. */
+/**
+ * A device stops getting mail once it was last seen this long before another device, because its envelopes
+ * would expire unread.
+ */
 export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
+
+/** The size of an access key, which an owner gives to its contacts. */
+export const ACCESS_KEY_BYTES = 32

@@ -2,8 +2,7 @@
 
 import { expect } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { linkAccess } from '../../client/documents/document-access.ts'
-import { type DocumentLink, parseLink } from '../../client/documents/document-link.ts'
+import { type DocumentLink, linkAccess, parseLink } from '../../client/documents/document-access.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import type { Waypost } from '../../client/index.ts'

@@ -2,11 +2,12 @@
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import { DAY_MS, REMOVAL_PAUSE_MS, VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
+import { REMOVAL_PAUSE_MS, VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
 import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'

@@ -1,8 +1,8 @@
 // The order in which closed documents sync.
 
 import { expect, it } from 'vitest'
-import { syncPhases } from '../../client/documents/sync-phases.ts'
-import { DAY_MS } from '../../protocol/documents/limits.ts'
+import { syncPhases } from '../../client/documents/catalogue.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 
 it('sync phases: the last week comes first, then the 50 most used documents, then all others', () => {
   const rare = Array.from({ length: 50 }, (_, i) => [`rare ${i}`, { days: [950] }] as const)

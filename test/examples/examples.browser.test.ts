@@ -133,8 +133,8 @@ it('file-drop: a file reaches the other tab', async () => {
   expect(text).toBe('hello')
 })
 
-it('letters: a letter waits for a friend who is away', async () => {
-  const ada = await open('letters/')
+it('offline-messages: a message waits for a friend who is offline', async () => {
+  const ada = await open('offline-messages/')
   await shows(ada, '#me', '#')
   const link = (await ada.locator('#me').textContent()) ?? ''
   const prekeys = `${edge.url}/v1/mailboxes/${link.split('#')[1]}/prekeys`

@@ -40,7 +40,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork =
 }
 
 it('mailbox: one address fills only its share, also after the mailbox slept, and ten newcomers get through', () =>
-  deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_LETTERS_MAX: '64' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_MESSAGES_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
     const send = async (host: number) => {

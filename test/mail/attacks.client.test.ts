@@ -9,14 +9,15 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { joinBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
+  MAIL_ENVELOPE_BYTES_MAX,
   MAIL_INBOX_BYTES_MAX,
   MAIL_PARTIALS_OF_PEER_MAX,
   MAIL_PARTS_MAX,
   MAIL_PEERS_MAX,
   MAIL_RECEIPT_DELAY_MS,
-} from '../../protocol/mail/device-limits.ts'
-import { MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
-import { MAILBOX_HELD_WINDOWS, MAILBOX_WINDOW_BYTES } from '../../protocol/mail/mailbox/limits.ts'
+} from '../../protocol/mail/limits.ts'
+import { MAILBOX_WINDOW_BYTES } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client/envelope-state.ts'
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
 import type { MailPeer } from './clients.ts'
@@ -26,7 +27,7 @@ import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
 /** Number of envelopes of the largest size that an honest mailbox sends before it waits for the client. */
-const WINDOW_LETTERS = MAILBOX_WINDOW_BYTES / MAIL_ENVELOPE_BYTES_MAX
+const WINDOW_ENVELOPES = MAILBOX_WINDOW_BYTES / MAIL_ENVELOPE_BYTES_MAX
 
 const timers = new Set<ReturnType<typeof setInterval>>()
 afterEach(() => {
@@ -137,7 +138,7 @@ describe('malicious mailbox', () => {
     const envelopes: HostileEnvelope[] = []
     for (let n = 0; n < 160; n++) envelopes.push(await seals(said(n, 240 * KIB)))
     const full = Math.ceil(MAIL_INBOX_BYTES_MAX / (240 * KIB))
-    const most = full + WINDOW_LETTERS * MAILBOX_HELD_WINDOWS
+    const most = full + WINDOW_ENVELOPES * MAILBOX_HELD_WINDOWS
     expect(envelopes.length).toBeGreaterThan(most)
     pushesInWindow(bob.box, envelopes)
     // The inbox is full, and more envelopes wait.
@@ -268,7 +269,7 @@ it("malicious peer: names another peer's mailbox, and the receipts go to its own
   const targets = new Set<string>()
   edge.lies.put = (mailbox) => void targets.add(mailbox)
   for (let n = 0; n < 6; n++)
-    bob.box.ownerSocket?.envelopes([await seals({ ...said(n), card: mallory.accessKey })])
+    bob.box.ownerSocket?.envelopes([await seals({ ...said(n), accessKey: mallory.accessKey })])
   await alice.mail.send('honest', { to: bob.id })
   await expect.poll(() => alice.receipts.length).toBeGreaterThan(0)
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
@@ -292,14 +293,14 @@ describe('ten thousand unknown senders', () => {
     const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
-    state.setPeer(friend, { ...state.peer(friend), given: suite.random(32) }, changes)
+    state.setPeer(friend, { ...state.peer(friend), sentKey: suite.random(32) }, changes)
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
-      expect(state.makesRoom(changes)).toBe(true)
+      expect(state.makeRoom(changes)).toBe(true)
       state.setPeer(stranger, state.peer(stranger), changes)
       state.addReceipt(stranger, { id: idOf(1), state: 'delivered' }, changes)
     }
-    expect([state.correspondences.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
+    expect([state.sessionRecords.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
     expect(state.peersWithReceipts).toHaveLength(MAIL_PEERS_MAX - 1)
   })
 })
@@ -310,7 +311,7 @@ function pushesInWindow(box: Box, envelopes: readonly HostileEnvelope[]): void {
   const timer = setInterval(() => {
     const ownerSocket = box.ownerSocket
     if (ownerSocket === undefined) return
-    for (; next < envelopes.length && next - box.taken < WINDOW_LETTERS; next++) {
+    for (; next < envelopes.length && next - box.taken < WINDOW_ENVELOPES; next++) {
       const item = envelopes[next] as HostileEnvelope
       box.envelopes.push(item)
       ownerSocket.envelopes([item])

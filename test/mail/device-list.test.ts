@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { MAIL_DEVICE_IDLE_MS } from '../../protocol/mail/limits.ts'
-import { activeDevices, slotFor } from '../../protocol/mail/mailbox/device-list.ts'
+import { activeDevices, slotFor } from '../../protocol/mail/mailbox/devices.ts'
 
 const seenAt = (...times: number[]) => times.map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
 

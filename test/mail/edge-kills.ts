@@ -24,7 +24,7 @@ const AT_ONCE = 8
  * many.
  */
 const messageMs = (clients: number) => Math.max(400, clients * 20)
-const letterMs = (clients: number) => Math.max(1_500, clients * 100)
+const mailMs = (clients: number) => Math.max(1_500, clients * 100)
 const OPEN_MS_MAX = 300_000
 const BACK_MS_MAX = 60_000
 const RETURN_MS_MAX = 150_000
@@ -124,7 +124,7 @@ class Talk {
       const stranger = people[(i + PER_ROOM) % people.length] as Person
       return [
         this.#speak(person, neighbour, 'm', messageMs(people.length)),
-        this.#speak(person, stranger, 'l', letterMs(people.length)),
+        this.#speak(person, stranger, 'l', mailMs(people.length)),
       ]
     })
   }

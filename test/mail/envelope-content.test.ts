@@ -1,4 +1,4 @@
-// The content of an envelope: encoding and decoding, calculated sizes, and any bytes as input.
+// Encoding and decoding the content of an envelope, including its size calculations and arbitrary input.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,7 @@ const receipts = fc.array(
   fc.record({ id: bytes(16), state: fc.constantFrom<content.ReceiptState>('delivered', 'read', 'failed') }),
   { minLength: 1, maxLength: 5 },
 )
-const some = fc.record({ receipts, card: bytes(32) }, { requiredKeys: [] })
+const some = fc.record({ receipts, accessKey: bytes(32) }, { requiredKeys: [] })
 const anyContent: fc.Arbitrary<content.Content> = fc.oneof(
   some,
   fc.tuple(some, message).map(([rest, message]) => ({ ...rest, message })),
@@ -37,25 +37,25 @@ describe('envelope content', () => {
   })
 
   it('envelope content: has the calculated size', () => {
-    const [id, data, card] = [new Uint8Array(16), new Uint8Array(100), new Uint8Array(32)]
+    const [id, data, accessKey] = [new Uint8Array(16), new Uint8Array(100), new Uint8Array(32)]
     const length = (value: content.Content) => content.encodeContent(value).length
     expect(length({ part: { id, sentAtMs: 1, index: 0, count: 2, bytes: data } })).toBe(
       100 + content.PART_OVERHEAD_BYTES,
     )
-    expect(length({ card })).toBe(content.CARD_BYTES)
+    expect(length({ accessKey })).toBe(content.ACCESS_KEY_SECTION_BYTES)
     const receipt = { id, state: 'read' } as const
     const two = content.RECEIPTS_OVERHEAD_BYTES + 2 * content.RECEIPT_BYTES
     expect(length({ receipts: [receipt, receipt] })).toBe(two)
   })
 
   it('envelope content: unknown sections of a later version are skipped', () => {
-    const card = new Uint8Array(32).fill(7)
+    const accessKey = new Uint8Array(32).fill(7)
     const later = Uint8Array.of(99, 0, 0, 0, 3, 1, 2, 3)
-    const read = content.tryDecodeContent(new Uint8Array([...later, ...content.encodeContent({ card })]))
-    expect(read).toEqual({ card })
+    const read = content.tryDecodeContent(new Uint8Array([...later, ...content.encodeContent({ accessKey })]))
+    expect(read).toEqual({ accessKey })
   })
 
-  it('envelope content: is refused with two messages, an invalid part index or missing bytes', () => {
+  it('rejects two messages, an invalid part index, and truncated input', () => {
     const id = new Uint8Array(16)
     const one = content.encodeContent({ message: { id, sentAtMs: 1, data: id } })
     expect(content.tryDecodeContent(new Uint8Array([...one, ...one]))).toBeUndefined()

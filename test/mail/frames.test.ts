@@ -1,24 +1,26 @@
-// The frames of a mailbox socket. Each has one encoding, and the README shows its bytes. All other bytes cause a
-// WireError.
+// The frames of a mailbox socket. Each has exactly one encoding, which the README shows, and any other bytes
+// cause a WireError.
 
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { MAIL_FRAME, MAIL_PROOF } from '../../protocol/mail/frame-types.ts'
 import {
   decodeMail,
   encodeMail,
   encodePutRequest,
+  MAIL_FRAME,
+  MAIL_PROOF,
   type MailFrame,
-  type MailFrameKind,
   type Proof,
   tryDecodeMail,
   tryDecodePutRequest,
 } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACK_IDS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { annotated, type Block, blocksOf, toHex } from '../core/wire/notation.ts'
+
+type MailFrameKind = MailFrame['kind']
 
 const u8 = fc.integer({ min: 0, max: 0xff })
 const u16 = fc.integer({ min: 0, max: 0xffff })
@@ -57,7 +59,7 @@ const frameLike = fc.oneof(
     .map(([type, rest]) => Uint8Array.from([type, ...rest])),
 )
 
-/** A frame, or the problem with the bytes. Anything but a WireError passes through and fails the test. */
+/** Returns the frame or the WireError's problem. Any other error fails the test. */
 function read(bytes: Uint8Array): MailFrame | string {
   try {
     return decodeMail(bytes)
@@ -85,7 +87,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
     )
   })
 
-  it('mail frame: a cut, extended or altered frame is refused, or is another valid one', () => {
+  it('either rejects a truncated, extended or altered frame, or decodes it as another valid one', () => {
     const spoil = (frame: MailFrame, cut: number, more: Uint8Array, at: number, by: number) => {
       const whole = encodeMail(frame)
       expectRefusedOrCanonical(whole.subarray(0, cut % whole.length))
@@ -100,7 +102,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
 })
 
 const EXACT: Partial<Record<MailFrameKind, number>> = { prekeysLeft: 3 }
-it.each(Object.entries(EXACT))('a %s has %i bytes, no fewer and no more', (kind, size) => {
+it.each(Object.entries(EXACT))('a %s frame has exactly %i bytes', (kind, size) => {
   fc.assert(
     fc.property(framesOf(kind as MailFrameKind), (frame) => {
       const whole = encodeMail(frame)
@@ -112,12 +114,12 @@ it.each(Object.entries(EXACT))('a %s has %i bytes, no fewer and no more', (kind,
   )
 })
 
-it('ready frame: can have more bytes, so that later versions can add fields', () => {
+it('a ready frame may have trailing bytes, so that later versions can add fields', () => {
   const frame = { kind: 'ready', version: 1, keepAliveMs: 2, stored: 3, oneTimeLeft: 4 } as const
   expect(read(Uint8Array.from([...encodeMail(frame), 1, 2, 3]))).toEqual(frame)
 })
 
-it('ack frame: has a limited number of ids', () => {
+it('an ack frame is rejected if it has too many ids', () => {
   const ids = Array.from({ length: MAILBOX_ACK_IDS_MAX }, () => new Uint8Array(16))
   expect(tryDecodeMail(encodeMail({ kind: 'ack', ids }))).toBeDefined()
   expect(read(encodeMail({ kind: 'ack', ids: [...ids, new Uint8Array(16)] }))).toBe('bad-value')
@@ -151,7 +153,7 @@ describe('decodeMail()', () => {
 describe('put request over HTTP', () => {
   const requests = fc.record(request, { noNullPrototype: true })
 
-  it('put request: is decoded as it was encoded', () => {
+  it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(requests, (request) => {
         const body = encodePutRequest(request)
@@ -160,7 +162,7 @@ describe('put request over HTTP', () => {
     )
   })
 
-  it('put request: any bytes are refused, or are the only encoding of a request', () => {
+  it('rejects any bytes that are not the canonical encoding of a request', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 160 }), u8, u8, (bytes, priority, kind) => {
         const likely = Uint8Array.from([priority % 5, 0, 0, 0, 1, kind % 3, ...bytes])
@@ -194,6 +196,6 @@ describe('README of mailboxes', () => {
   })
 })
 
-it('mail frame: any frame has only one encoding', () => {
+it('every mail frame has exactly one encoding', () => {
   fc.assert(fc.property(anyFrame, (frame) => expectRefusedOrCanonical(encodeMail(frame))))
 })

@@ -5,9 +5,8 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encode } from '../../protocol/core/wire/codec.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
-import { encodeMail, encodePutRequest, type MailFrame } from '../../protocol/mail/frames.ts'
-import { MAILBOX_MESSAGE_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { encodeMail, encodePutRequest, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
+import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { Random } from '../sim/random.ts'
 import { mutatedFrame } from '../support/edge/mutated-frame.ts'
 import { ask } from '../support/edge/request.ts'
@@ -63,7 +62,7 @@ describe('random socket messages', () => {
     const owner = await newOwner()
     await allows(owner)
     const socket = await MailSocket.owner(owner)
-    socket.sendBytes(new Uint8Array(MAILBOX_MESSAGE_BYTES_MAX + 1).fill(MAIL_FRAME.ack))
+    socket.sendBytes(new Uint8Array(MAILBOX_FRAME_BYTES_MAX + 1).fill(MAIL_FRAME.ack))
     expect(await socket.next('refusal')).toMatchObject({ code: 'too-large' })
   })
 })

@@ -3,8 +3,8 @@
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { readBundle } from '../../protocol/mail/crypto/prekey-bundle.ts'
-import { newCorrespondence, seal } from '../../protocol/mail/crypto/session-record.ts'
+import { readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { newSessionRecord, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
 import { type MailOwner, newOwner } from './participants.ts'
@@ -22,12 +22,12 @@ export async function attacker(
   const peer = parsePeerId(victim.id)
   const bundle = await readBundle(suite, victim.box.head as Uint8Array, peer, Date.now())
   if (bundle.kind !== 'bundle') throw new Error(`no bundle: ${bundle.reason}`)
-  let correspondence = newCorrespondence(peer, Date.now())
+  let sessionRecord = newSessionRecord(peer, Date.now())
   const me = { identity: { id: identity.id, key: identity.key }, mailbox: mailbox ?? identity.id }
   return async (content: Content): Promise<HostileEnvelope> => {
     const how = { nowMs: Date.now(), bundle }
-    const sealed = await seal(suite, me, correspondence, encodeContent(content), how)
-    correspondence = sealed.correspondence
+    const sealed = await seal(suite, me, sessionRecord, encodeContent(content), how)
+    sessionRecord = sealed.sessionRecord
     return storedEnvelopeOf(sealed.envelope)
   }
 }

@@ -1,7 +1,7 @@
 // The inbox: the order in which mail reaches its listeners.
 
 import { expect, it } from 'vitest'
-import { Inbox, type InboxMessage } from '../../client/mail/inbox.ts'
+import { Inbox, type InboxMessage } from '../../client/mail/envelope-reader.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
 it('inbox: delivers by priority, and within a priority in the order of arrival', () => {

@@ -47,9 +47,9 @@ describe('mail', () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     await alice.mail.send('a position', { to, reliable: false })
-    await alice.mail.send('a letter', { to })
+    await alice.mail.send('a message', { to })
     const bob = await open('bob')
-    await expect.poll(() => bob.messages()).toEqual(['a letter'])
+    await expect.poll(() => bob.messages()).toEqual(['a message'])
   })
 
   it('mail: works if another feature fails to load', async () => {

@@ -51,8 +51,8 @@ describe('envelopes over HTTP', () => {
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1) // reading deletes nothing
     expect((await onDisk(owner.id)).envelopes).toBe(1)
     const taken = await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })
-    expect([taken.status, taken.body]).toEqual([200, { taken: 1 }])
-    expect((await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ taken: 0 })
+    expect([taken.status, taken.body]).toEqual([200, { deleted: 1 }])
+    expect((await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ deleted: 0 })
     expect((await asOwner(owner, '/messages')).body.messages).toEqual([])
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
@@ -81,7 +81,7 @@ describe('envelopes over HTTP', () => {
     expect(read.map(({ priority }) => priority).sort()).toEqual([...priorities].sort())
     expect(read[0]?.priority).toBe('critical')
     const ids = read.map(({ id }) => id).join(',')
-    expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({ taken: 5 })
+    expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({ deleted: 5 })
   })
 
   it('mailbox: stores and returns an envelope of 256 KiB', async () => {
@@ -180,7 +180,7 @@ describe('refused requests', () => {
     const request = await contactPut(owner)
     await put(owner, request)
     const id = toBase64url(await idOf(request.envelope))
-    expect((await asOwner(other, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ taken: 0 })
+    expect((await asOwner(other, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ deleted: 0 })
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
   })
 })

@@ -28,8 +28,8 @@ const OWNERS = 5
 const PAUSE_MS = 80
 /** The longest time between two faults, and the largest number of answered messages. */
 const CALM_MS = 500
-const CALM_LETTERS = 60
-const CALM_LETTERS_MS_MAX = 5_000
+const CALM_ENVELOPES = 60
+const CALM_ENVELOPES_MS_MAX = 5_000
 /**
  * Share of the kills before which the senders pause. The mailboxes are then almost empty, and sequence numbers begin
  * again.
@@ -131,8 +131,8 @@ function faultsOf(
 
 /** Waits until a random moment. Most depend on the number of answers, so that a slow machine is killed at work too. */
 async function calm({ counts }: Ledger, random: () => number): Promise<void> {
-  const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_LETTERS_MS_MAX]
-  const until = counts.answered + random() * CALM_LETTERS
+  const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_ENVELOPES_MS_MAX]
+  const until = counts.answered + random() * CALM_ENVELOPES
   if (byTime) await sleep(random() * CALM_MS)
   else while (counts.answered < until && performance.now() < untilMs) await sleep(5)
 }

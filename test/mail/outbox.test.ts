@@ -2,14 +2,12 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
+import { MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
-  MAIL_KEEP_AFTER_MS,
+  MAIL_PERSIST_AFTER_MS,
   MAIL_PROOFS_MAX,
   MAIL_PUTS_MAX,
-  MAIL_RETRY_MAX_MS,
-} from '../../protocol/mail/device-limits.ts'
-import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
-import {
   type OutboxEffect,
   type OutboxInput,
   type OutboxItem,
@@ -31,8 +29,8 @@ function outbox() {
 
 function wordsOf(effect: OutboxEffect): string {
   switch (effect.kind) {
-    case 'keep':
-      return `keep ${effect.ids.join(' ')}`
+    case 'persist':
+      return `persist ${effect.ids.join(' ')}`
     case 'put':
       return `put ${effect.id} ${effect.envelope}`
     case 'failed':
@@ -56,7 +54,7 @@ describe('outbox: messages for a mailbox', () => {
   it('outbox: continues a message from before a restart, and does not store it again', () => {
     const { give } = outbox()
     const left = item('a', 'bob', { sealed: { envelopes: 3, stored: 1 } })
-    expect(give({ kind: 'add', item: left, kept: true })).toEqual(['put a 1'])
+    expect(give({ kind: 'add', item: left, persisted: true })).toEqual(['put a 1'])
   })
 
   it('outbox: a message fails when its time is over, in any state', () => {
@@ -74,15 +72,15 @@ describe('outbox: messages that a link is sending', () => {
   it('outbox: does not store a message if the link is quick', () => {
     const { give } = outbox()
     expect(give({ kind: 'add', item: item('a'), held: true })).toEqual([])
-    expect(give({ kind: 'cancel', id: 'a' }, MAIL_KEEP_AFTER_MS - 1)).toEqual(['forget a'])
+    expect(give({ kind: 'cancel', id: 'a' }, MAIL_PERSIST_AFTER_MS - 1)).toEqual(['forget a'])
   })
 
   it('outbox: stores a message if the link is slow, and sends it to the mailbox if the link fails', () => {
     const { give, machine } = outbox()
     give({ kind: 'add', item: item('a'), held: true })
     give({ kind: 'add', item: item('b'), held: true })
-    expect(machine.wakeAtMs).toBe(MAIL_KEEP_AFTER_MS)
-    expect(give({ kind: 'wake' }, MAIL_KEEP_AFTER_MS)).toEqual(['keep a b'])
+    expect(machine.wakeAtMs).toBe(MAIL_PERSIST_AFTER_MS)
+    expect(give({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual(['keep a b'])
     expect(give({ kind: 'release', id: 'b' }, 500)).toEqual(['seal b'])
     expect(give({ kind: 'cancel', id: 'a' }, 501)).toEqual(['forget a'])
   })
@@ -95,7 +93,7 @@ describe('outbox: a page that may close at any moment', () => {
     give({ kind: 'add', item: item('b', 'carol'), held: true })
     expect(give({ kind: 'ending' })).toEqual(['keep a b'])
     expect(give({ kind: 'ending' })).toEqual([])
-    expect(give({ kind: 'wake' }, MAIL_KEEP_AFTER_MS)).toEqual([])
+    expect(give({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual([])
   })
 })
 
@@ -217,7 +215,7 @@ describe('outbox: refusals', () => {
 
 const IDS = ['a', 'b', 'c', 'd', 'e']
 const id = fc.constantFrom(...IDS)
-const REASONS = [...(Object.keys(MAIL_REFUSAL) as MailRefusal[]), 'unreachable' as const]
+const REASONS = [...MAIL_REFUSALS, 'unreachable' as const]
 const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
   fc.record({
     kind: fc.constant('add' as const),
@@ -256,7 +254,7 @@ describe('outbox: random events', () => {
           let nowMs = 0
           const heed = (effects: readonly OutboxEffect[]) => {
             for (const effect of effects) {
-              if (effect.kind === 'keep') for (const id of effect.ids) expect(open).toContain(id)
+              if (effect.kind === 'persist') for (const id of effect.ids) expect(open).toContain(id)
               else expect(open).toContain(effect.id)
               if (effect.kind === 'forget') open.delete(effect.id)
             }

@@ -12,7 +12,7 @@ import { contactPut, idOf, type MailOwner, newOwner, publicationOf } from './par
 import { MailSocket } from './socket.edge.ts'
 
 /** Rows written for a mail that arrives alone. */
-const LETTER_ROWS = { put: 1, delivered: 0, taken: 1 } as const
+const ENVELOPE_ROWS = { put: 1, delivered: 0, taken: 1 } as const
 /** Once for each mailbox: its tables, its owner and its permissions. */
 const OPENING_ROWS = 8
 /** One-time prekeys of a publication. They share its row. */
@@ -21,7 +21,7 @@ const PUBLISHING_ROWS = 1
 /** The most bytes on disk for a mailbox with prekeys and without mail. */
 const MAILBOX_BYTES = 120_000
 /** The most bytes that a small mail adds, with its row. */
-const LETTER_BYTES = 4_700
+const ENVELOPE_BYTES = 4_700
 
 /** Counts the rows of a mailbox. queue-stats.edge.test.ts counts those of its metrics. */
 const meter = (owner: MailOwner) => meterOf(mailboxObject(owner.id, owner.network))
@@ -45,16 +45,16 @@ describe('mailbox rows: envelopes', () => {
     const rows = await meter(owner)
     const request = await contactPut(owner)
     await put(owner, request)
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.put, alarms: 1 })
+    expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.put, alarms: 1 })
     await put(owner, request)
     expect(await rows()).toEqual({ statements: 0, alarms: 0 })
     const ownerSocket = await MailSocket.owner(owner)
     await ownerSocket.next('envelope')
     await asOwner(owner, '/messages')
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.delivered, alarms: 0 })
+    expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.delivered, alarms: 0 })
     ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
     await ownerSocket.settled()
-    expect(await rows()).toEqual({ statements: LETTER_ROWS.taken, alarms: 0 })
+    expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.taken, alarms: 0 })
   })
 
   it('mailbox rows: an envelope writes two rows in total, even if objects sleep and statistics are read in between', async () => {
@@ -92,7 +92,7 @@ describe('mailbox rows: setup', () => {
     expect(await rows()).toEqual({ statements: PUBLISHING_ROWS, alarms: 0 })
   })
 
-  it('mailbox storage: a mailbox and its envelopes use no more than MAILBOX_BYTES and LETTER_BYTES', async () => {
+  it('mailbox storage: a mailbox and its envelopes use no more than MAILBOX_BYTES and ENVELOPE_BYTES', async () => {
     const owner = await opened()
     await publishes(owner, await publicationOf(owner, PREKEYS))
     const { bytes: without } = await onDisk(owner.id)
@@ -101,8 +101,8 @@ describe('mailbox rows: setup', () => {
     for (let n = 0; n < 100; n++) await put(owner, await contactPut(owner))
     const { bytes, envelopes } = await onDisk(owner.id)
     const each = (bytes - without) / envelopes
-    expect(each).toBeLessThanOrEqual(LETTER_BYTES)
-    expect(each).toBeGreaterThan(LETTER_BYTES * 0.95)
+    expect(each).toBeLessThanOrEqual(ENVELOPE_BYTES)
+    expect(each).toBeGreaterThan(ENVELOPE_BYTES * 0.95)
   })
 })
 

@@ -4,9 +4,14 @@ import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { decode } from '../../protocol/core/wire/codec.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../protocol/core/wire/frames.ts'
-import { MAIL_FRAME } from '../../protocol/mail/frame-types.ts'
-import { decodeMail, encodeMail, type HelloFrame, type MailFrame } from '../../protocol/mail/frames.ts'
-import { mailSubprotocols } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import {
+  decodeMail,
+  encodeMail,
+  type HelloFrame,
+  MAIL_FRAME,
+  type MailFrame,
+  mailSubprotocols,
+} from '../../protocol/mail/frames.ts'
 import { type CloseSeen, upgrade } from '../support/edge/socket.ts'
 import { passFor, type TestPass } from '../support/passes.ts'
 import type { MailOwner } from './participants.ts'

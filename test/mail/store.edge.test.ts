@@ -1,4 +1,4 @@
-// A mailbox's stores in SQLite: the compliance tests of every store, and the number of rows that they write.
+// Runs the store compliance suite against SQLite, and checks how many rows the stores write.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { toSnakeCase } from 'drizzle-orm/casing'
@@ -17,7 +17,13 @@ import type { StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { MemoryEnvelopeStore } from './mailbox/memory-store.ts'
-import { noise, type Stores, storeCompliance, storedEnvelopeOf } from './mailbox/store-compliance.ts'
+import {
+  insertAll,
+  noise,
+  type Stores,
+  storeCompliance,
+  storedEnvelopeOf,
+} from './mailbox/store-compliance.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 
 function storesOver(storage: DurableObjectStorage): Stores {
@@ -66,7 +72,7 @@ describe('mailbox store: rows', () => {
     await inStorage((storage) => {
       const { envelopes } = storesOver(storage)
       const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))
-      envelopes.insert(all)
+      insertAll(envelopes, all)
       for (const item of [all[3], all[0], all[7]] as StoredEnvelope[]) {
         expect(isOnDisk(storage, item)).toBe(true)
         envelopes.remove([item], NO_MAIL_COUNTS)
@@ -77,22 +83,22 @@ describe('mailbox store: rows', () => {
     })
   })
 
-  it('mailbox store: counters need no extra rows, and empty rows are used again', async () => {
+  it('needs no extra rows for counters, and reuses empty rows', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       let [seq, known] = [0, 0]
       const together = [1, 1, 1, 5, 2, 1, 8, 1]
-      for (const lots of together) {
-        const envelopes = Array.from({ length: lots }, () =>
+      for (const count of together) {
+        const envelopes = Array.from({ length: count }, () =>
           storedEnvelopeOf(++seq, { envelope: noise(seq, 256 * 1_024) }),
         )
-        const put = rowsOf(storage, (counted) => storesOver(counted).envelopes.insert(envelopes))
+        const put = rowsOf(storage, (counted) => insertAll(storesOver(counted).envelopes, envelopes))
         const taken = envelopes.map((item) =>
           rowsOf(storage, (counted) =>
             storesOver(counted).envelopes.remove([item], { ...NO_MAIL_COUNTS, known: ++known }),
           ),
         )
-        expect([put, ...taken].map(({ written }) => written)).toEqual([lots, ...taken.map(() => 1)])
+        expect([put, ...taken].map(({ written }) => written)).toEqual([count, ...taken.map(() => 1)])
         expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
       expect(storage.sql.exec('SELECT place FROM envelopes').toArray().length).toBe(Math.max(...together))
@@ -124,7 +130,7 @@ describe('mailbox store: rows', () => {
 })
 
 describe('mailbox store: restarts', () => {
-  it('mailbox store: equals the store in memory after random changes and restarts', async () => {
+  it('matches the in-memory store after random changes and restarts', async () => {
     await inStorage((storage) => {
       const seed = 1
       const random = seeded(seed)
@@ -145,7 +151,7 @@ describe('mailbox store: restarts', () => {
         const go = [...there.values()].filter(() => random() < share)
         const counts = { ...NO_MAIL_COUNTS, known: ++known }
         for (const store of [memory, envelopes]) {
-          store.insert(come)
+          insertAll(store, come)
           store.remove(go, counts)
         }
         for (const item of come) there.set(item.seq, item)
@@ -201,7 +207,7 @@ describe('mailbox store: migrations', () => {
 })
 
 describe('unused mailbox', () => {
-  it('unused mailbox: reading from it stores nothing', async () => {
+  it('stores nothing when it is read', async () => {
     await inStorage((storage) => {
       const size = storage.sql.databaseSize
       const { envelopes, owner } = storesOver(storage)

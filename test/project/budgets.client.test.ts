@@ -177,7 +177,7 @@ it('says quota for every write of an address without budget, while its rooms, re
   await expect.poll(ada.messages).toEqual(['still arrives'])
   const messages = `${url}/v1/mailboxes/${owner.text}/messages`
   const [{ id }] = (await request(messages, owner, 'GET')).body.messages
-  expect((await request(`${messages}/${id}`, owner, 'DELETE')).body).toEqual({ taken: 1 })
+  expect((await request(`${messages}/${id}`, owner, 'DELETE')).body).toEqual({ deleted: 1 })
   expect((await healthOf(edge)).status).toBe('ok')
 })
 

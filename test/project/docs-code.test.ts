@@ -20,7 +20,7 @@ const MODULES = {
   'waypost/react': 'client/react.ts',
   'waypost/agreement': 'client/agreement/index.ts',
   'waypost/documents': 'client/documents/index.ts',
-  'waypost/push': 'client/mail/push/index.ts',
+  'waypost/push': 'client/mail/push.ts',
   'waypost/topics': 'client/topics/index.ts',
   'waypost/private': 'client/private/index.ts',
   'waypost/connections': 'client/connections/index.ts',

@@ -15,7 +15,7 @@ const SOURCES = {
   'waypost/connections': ['client/connections/index.ts', 'client/connections/types.ts'],
   'waypost/compute': ['client/compute/index.ts', 'client/compute/api.ts'],
   'waypost/compute/worker': 'client/compute/worker.ts',
-  'waypost/push': 'client/mail/push/index.ts',
+  'waypost/push': 'client/mail/push.ts',
   'waypost/dht': 'client/dht/api.ts',
   'waypost/node': ['client/node/index.ts', 'client/node/api.ts'],
   'waypost/peer': ['client/node/peer/index.ts', 'client/node/peer/api.ts'],

@@ -1,4 +1,5 @@
-// Shared documents: opens the socket of a document's log, and says which documents have changed.
+// Routes for shared documents: opening the socket to a document's log, and checking which documents have
+// changed.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -25,7 +26,7 @@ import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import { base64urlOf, bytes, described, flag, json, list, networkName } from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
-  hasNews(read: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
+  hasChanges(read: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
 }
 
 interface Bindings extends Env {
@@ -59,7 +60,7 @@ export const documents: EdgeFeature = {
       query,
       body: bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
       answers: { 200: json('For each document: true if the caller should open its socket', list(flag)) },
-      handler: findNews,
+      handler: findChanged,
     },
   },
 }
@@ -68,10 +69,10 @@ function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
   return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
 }
 
-async function findNews(c: EdgeContext): Promise<Response> {
+async function findChanged(c: EdgeContext): Promise<Response> {
   const body = await readAtMost(c.req.raw, SYNC_DOCUMENTS_MAX * SYNC_ITEM_BYTES)
   if (body === undefined)
-    return refuse(c, 413, 'too-large', `ask about at most ${SYNC_DOCUMENTS_MAX} documents at once`)
+    return refuse(c, 413, 'too-large', `a request can check at most ${SYNC_DOCUMENTS_MAX} documents`)
   if (body.length % SYNC_ITEM_BYTES !== 0)
     return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
   const payer = await payerOf(c)
@@ -79,7 +80,7 @@ async function findNews(c: EdgeContext): Promise<Response> {
     if (payer !== undefined && !syncBuckets.take(`${payer}`, SYNC_RATE, Date.now()).ok) return true
     const item = body.subarray(index * SYNC_ITEM_BYTES, (index + 1) * SYNC_ITEM_BYTES)
     const log = logOf(c, toBase64url(item.subarray(0, SIZES.hash)))
-    return log.hasNews(item.slice(SIZES.hash), c.get('lease') === undefined, payer)
+    return log.hasChanges(item.slice(SIZES.hash), c.get('lease') === undefined, payer)
   })
   return c.json(await Promise.all(answers))
 }

@@ -1,25 +1,25 @@
-// Finds the mailbox of a request, and declares who may use it. The pass of an owner has the mailbox id as
-// its subject. Senders need no pass, because each envelope has its own proof.
+// Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must have the
+// mailbox id as its subject. Senders need no pass, because each envelope carries its own proof.
 
 import { audienceOf } from '../../protocol/core/admission/audience.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { ListedDevice } from '../../protocol/mail/mailbox/device-list.ts'
-import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
+import { type ListedDevice, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import type {
   AccessRules,
+  Page,
   PrekeyDraw,
   PrekeyDrawResult,
   PutOutcome,
-  StoredEnvelope,
 } from '../../protocol/mail/mailbox/types.ts'
+import type { Subscription } from '../../protocol/mail/push.ts'
 import { passCheck } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { described, networkName, peerId } from '../core/schema.ts'
 
-/** The mailbox object, by the methods that the Worker calls. */
+/** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
   /** `id` is undefined if the envelope was refused before it was hashed. */
@@ -28,21 +28,10 @@ export interface MailboxStub extends LeaseStub {
     request: Uint8Array,
     address: string | undefined,
     payer: Payer,
-  ): Promise<{ readonly outcome: PutOutcome; readonly id: Uint8Array | undefined }>
+  ): Promise<{ readonly outcome: PutOutcome; readonly id?: Uint8Array }>
   /** Returns undefined if the cursor is invalid. */
-  page(
-    cursor: Uint8Array | undefined,
-    limit: number,
-    payer: Payer,
-  ): Promise<
-    | {
-        readonly envelopes: readonly Pick<StoredEnvelope, 'id' | 'priority' | 'hour' | 'envelope'>[]
-        readonly cursor: Uint8Array
-        readonly more: boolean
-      }
-    | undefined
-  >
-  /** Returns how many of them existed, or undefined if they could not be deleted now. */
+  page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
+  /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
   /** Returns how many one-time prekeys are left. */
   publish(publication: Uint8Array, payer: Payer): Promise<number>
@@ -53,13 +42,15 @@ export interface MailboxStub extends LeaseStub {
   devices(): Promise<readonly ListedDevice[]>
   addDevice(id: string, payer: Payer): Promise<{ readonly slot: number; readonly hasEvicted: boolean }>
   deletePrekeys(): Promise<void>
-  requestFeature(feature: string, question: unknown): Promise<unknown>
+  subscribe(subscription: Subscription | null): Promise<void>
 }
 
 export const mailboxQuery = {
   network: networkName,
   device: described("One of the owner's devices. Default: the first", peerId),
 }
+
+export const NO_STORE = { 'Cache-Control': 'no-store' }
 
 export const OWNER: PeerAccess = { right: 'mail', owner: (c) => parsePeerId(c.req.param('id') ?? '') }
 export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
@@ -90,13 +81,15 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
   return slot < 0 ? undefined : mailboxOf(c, slot).stub
 }
 
-/** Like `deviceMailbox`, but adds a new device. Call this only for the owner. */
+/**
+ * Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated owner.
+ */
 export async function registerDevice(c: EdgeContext): Promise<MailboxStub | undefined> {
   const device = c.req.query('device')
   if (device === undefined) return deviceMailbox(c)
   const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device, await payerOf(c))
   const { stub } = mailboxOf(c, slot)
-  // The new device cannot decrypt messages for the prekeys of the evicted one.
+  // The new device could not decrypt messages sent to the evicted device's prekeys.
   if (hasEvicted) await stub.deletePrekeys()
   return stub
 }
@@ -105,13 +98,7 @@ export function refuseUnknownDevice(c: EdgeContext): Response {
   return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
 }
 
-/** Returns the open mailbox of the caller's device, or the refusal. */
-export async function ownMailbox(c: EdgeContext): Promise<MailboxStub | Response> {
-  const stub = await deviceMailbox(c)
-  return stub !== undefined && (await stub.opened()) ? stub : refuseUnknownDevice(c)
-}
-
-/** Returns the hash of this origin and network. A sender's proof of work must be made for it. */
+/** Returns the hash of this origin and network, to which a sender's proof of work must be bound. */
 export async function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
   const { hash } = await passCheck(c.env)
   return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))

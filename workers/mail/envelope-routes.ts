@@ -1,14 +1,16 @@
-// Envelopes of a mailbox over HTTP. Anyone can send one. Only the owner can read and delete them.
+// HTTP routes for a mailbox's envelopes. Anyone can send an envelope, but only the owner can read and delete
+// them.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { MailRefusal } from '../../protocol/mail/frame-types.ts'
+import type { MailRefusal } from '../../protocol/mail/frames.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
-  MAILBOX_MESSAGE_BYTES_MAX,
+  MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
 import {
@@ -30,15 +32,15 @@ import {
 import {
   deviceMailbox,
   mailboxQuery,
+  NO_STORE,
   OWNER,
   proofOfWorkAudience,
   refuseUnknownDevice,
   SENDER,
 } from './admission.ts'
-import { senderAddress } from './sender.ts'
 
 const StoredEnvelope = object(
-  { id: base64url, known: described('It had been stored before', flag), expiresAt: ms },
+  { id: base64url, known: described('Whether the mailbox already had this envelope', flag), expiresAt: ms },
   'StoredEnvelope',
 )
 const EnvelopePage = object(
@@ -65,8 +67,11 @@ export const envelopeRoutes: Routes = {
     access: SENDER,
     path,
     query: mailboxQuery,
-    body: bytes('Priority, time to live, proof and envelope (protocol/core/wire/WIRE.md)'),
-    answers: { 200: json('It was stored before', StoredEnvelope), 201: json('It is stored', StoredEnvelope) },
+    body: bytes('Priority, time to live, proof and envelope (protocol/mail/mailbox/README.md)'),
+    answers: {
+      200: json('The envelope was already stored', StoredEnvelope),
+      201: json('The envelope has been stored', StoredEnvelope),
+    },
     errors: {
       400: ['malformed'],
       403: ['bad-access', 'bad-proof-of-work', 'blocked'],
@@ -78,13 +83,16 @@ export const envelopeRoutes: Routes = {
     handler: putEnvelope,
   },
   'GET /v1/mailboxes/:id/messages': {
-    summary: 'Read the envelopes of a mailbox. This deletes none',
+    summary: "Read a mailbox's envelopes without deleting them",
     access: OWNER,
     path,
     query: {
       ...mailboxQuery,
-      cursor: described('Of the previous page', base64url),
-      limit: described('Envelopes of a page', integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX })),
+      cursor: described('The cursor returned with the previous page', base64url),
+      limit: described(
+        'Maximum number of envelopes per page',
+        integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX }),
+      ),
     },
     answers: { 200: json('A page', EnvelopePage) },
     errors: { 404: ['no-such-mailbox'] },
@@ -92,7 +100,7 @@ export const envelopeRoutes: Routes = {
   },
   'DELETE /v1/mailboxes/:id/messages/:ids': {
     summary: 'Delete envelopes',
-    // Deleting frees space in the mailbox.
+    // Deleting frees space, so it must keep working under overload.
     priority: 'critical',
     access: OWNER,
     path: {
@@ -106,7 +114,7 @@ export const envelopeRoutes: Routes = {
       ),
     },
     query: mailboxQuery,
-    answers: { 200: json('How many of them existed', object({ taken: count }, 'DeletedEnvelopes')) },
+    answers: { 200: json('The number of envelopes deleted', object({ deleted: count }, 'DeletedEnvelopes')) },
     errors: { 404: ['no-such-mailbox'] },
     handler: deleteEnvelopes,
   },
@@ -114,16 +122,16 @@ export const envelopeRoutes: Routes = {
 
 const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [400, 'the body must be a priority, a TTL, a proof and an envelope of 4, 16, 64 or 256 KiB'],
-  'too-large': [413, `the body must have at most ${MAILBOX_MESSAGE_BYTES_MAX} bytes`],
+  'too-large': [413, `the body must have at most ${MAILBOX_FRAME_BYTES_MAX} bytes`],
   'over-quota': [507, 'the mailbox is full for this priority and sender; try again later'],
   'rate-limited': [429, 'the mailbox receives too many envelopes; try again later'],
   'bad-access': [
     403,
-    'the access MAC is wrong; make it with a current access key, for this mailbox, envelope and day',
+    'the access MAC is invalid; compute it with a current access key, for this mailbox, envelope and day',
   ],
   'bad-proof-of-work': [
     403,
-    'the proof of work is wrong; make it for this mailbox and envelope, from the challenge in the proof',
+    'the proof of work is invalid; compute it for this mailbox and envelope, from the challenge in the proof',
   ],
   'stale-proof-of-work': [
     410,
@@ -135,13 +143,11 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   internal: [500, 'the mailbox could not store the envelope; send it again'],
 }
 
-const NO_STORE = { 'Cache-Control': 'no-store' }
-
-/** Repeating a request is safe: an envelope is stored once. */
+/** This request is idempotent: an envelope is only stored once. */
 async function putEnvelope(c: EdgeContext): Promise<Response> {
   if (!isOctets(c.req.raw))
     return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/octet-stream')
-  const body = await readAtMost(c.req.raw, MAILBOX_MESSAGE_BYTES_MAX)
+  const body = await readAtMost(c.req.raw, MAILBOX_FRAME_BYTES_MAX)
   if (body === undefined) return refuse(c, 413, 'too-large', PUT_ERRORS['too-large'][1])
 
   const stub = await deviceMailbox(c)
@@ -149,7 +155,7 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
   const { outcome, id } = await stub.put(
     await proofOfWorkAudience(c),
     body,
-    await senderAddress(c),
+    await addressTag(c.req.raw, c.env),
     await payerOf(c),
   )
   if (!outcome.ok) {
@@ -201,13 +207,13 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const taken = await stub.deleteEnvelopes(ids)
-  if (taken === undefined)
+  const deleted = await stub.deleteEnvelopes(ids)
+  if (deleted === undefined)
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
-  return c.json({ taken }, 200, NO_STORE)
+  return c.json({ deleted }, 200, NO_STORE)
 }
 
-/** Decodes a cursor or an id. Invalid base64url gives zero bytes, which are neither. */
+/** Decodes a cursor or an id. Invalid base64url yields an empty array, which matches neither. */
 function bytesOf(text: string): Uint8Array {
   return fromBase64url(text) ?? new Uint8Array()
 }

@@ -1,16 +1,17 @@
 // Mailboxes: messages for peers that are offline.
 
 import { MAILBOX_SETTINGS } from '../../protocol/mail/mailbox/config.ts'
+import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'
+import { pushRoutes } from './push-routes.ts'
 
 export type { MailboxStub } from './admission.ts'
-export { mailboxQuery, OWNER, ownMailbox } from './admission.ts'
 
 export const mail: EdgeFeature = {
   name: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
-  settings: MAILBOX_SETTINGS,
-  routes: { ...mailboxRoutes, ...envelopeRoutes },
+  settings: { ...MAILBOX_SETTINGS, ...PUSH_SETTINGS },
+  routes: { ...mailboxRoutes, ...envelopeRoutes, ...pushRoutes },
 }

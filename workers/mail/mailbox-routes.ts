@@ -13,16 +13,22 @@ import {
   PUBLICATION_BYTES_MAX,
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { mailResource } from '../../protocol/mail/crypto/put-proof.ts'
-import { encodeMail } from '../../protocol/mail/frames.ts'
-import { activeDevices } from '../../protocol/mail/mailbox/device-list.ts'
+import {
+  mailResource,
+  PREKEY_PROOF_CONTENT,
+  type ProofContext,
+  senderSource,
+  verifyProofOfWork,
+} from '../../protocol/mail/crypto/put-proof.ts'
+import { encodeMail, HELLO_HEADER, offeredHello } from '../../protocol/mail/frames.ts'
+import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
+import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { ACCESS_KEY_BYTES, type PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
-import { HELLO_HEADER, offeredHello } from '../../protocol/mail/mailbox/upgrade-headers.ts'
+import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { limitedAddress } from '../core/middleware/client-address.ts'
+import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
@@ -48,37 +54,56 @@ import {
   deviceMailbox,
   mailboxOf,
   mailboxQuery,
+  NO_STORE,
   OWNER,
   proofOfWorkAudience,
   refuseUnknownDevice,
   registerDevice,
   SENDER,
 } from './admission.ts'
-import { prekeyDrawOf } from './sender.ts'
+
+/** An invalid proof of work is treated as missing. */
+async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
+  const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
+  const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
+    .split('.')
+    .map((part) => fromBase64url(part))
+  if (challenge === undefined || proofOfWork === undefined) return { source, challenge: undefined }
+  const proven = await verifyProofOfWork(
+    keys,
+    { kind: 'proofOfWork', challenge, proofOfWork },
+    PREKEY_PROOF_CONTENT,
+    Date.now(),
+  )
+  return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }
+}
 
 const DrawnPrekeys = object(
   {
     bundle: nullable(base64url),
     challenge: base64url,
     difficulty: count,
-    proofOfWorkNeeded: described('Ask again with `proofOfWork` to get a one-time prekey', flag),
+    proofOfWorkNeeded: described(
+      'Whether repeating the request with a proof of work may yield a one-time prekey',
+      flag,
+    ),
   },
   'DrawnPrekeys',
 )
 const DeviceList = object(
   {
-    devices: described('Send an envelope to each', list(peerId)),
-    first: described('The device that requests without `device` address', nullable(peerId)),
+    devices: described('The active devices. Send one envelope to each', list(peerId)),
+    first: described('The device that is used when a request does not name one', nullable(peerId)),
   },
   'DeviceList',
 )
 const AccessRulesBody = object(
   {
     keys: described(
-      'A sender with one of these keys needs no proof of work',
+      'Access keys. A sender with one of these needs no proof of work',
       list(base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
     ),
-    strangers: described('Other senders may write with a proof of work', flag),
+    strangers: described('Whether other senders may write with a proof of work', flag),
   },
   'AccessRules',
 )
@@ -101,7 +126,7 @@ export const mailboxRoutes: Routes = {
     priority: 'normal',
     path,
     query: { network: networkName },
-    answers: { 200: json('The list is empty if the owner has named no device', DeviceList) },
+    answers: { 200: json('The devices. The list is empty if the owner has not registered any', DeviceList) },
     handler: listDevices,
   },
   'PUT /v1/mailboxes/:id/prekeys': {
@@ -112,8 +137,8 @@ export const mailboxRoutes: Routes = {
     body: bytes('A publication (protocol/mail/crypto/README.md)'),
     answers: {
       200: json(
-        'They are published',
-        object({ oneTime: described('Left in all', count) }, 'PublishedPrekeys'),
+        'The prekeys have been published',
+        object({ oneTime: described('Total number of one-time prekeys left', count) }, 'PublishedPrekeys'),
       ),
     },
     errors: {
@@ -126,20 +151,22 @@ export const mailboxRoutes: Routes = {
     handler: publishPrekeys,
   },
   'GET /v1/mailboxes/:id/prekeys': {
-    summary: 'Draw prekeys for a first message, and a challenge for its proof of work',
+    summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
     // Sending a message begins with this request.
     priority: 'normal',
     path,
     query: {
       ...query,
-      challenge: described('A new challenge alone. It uses up no prekey', only('only')),
+      challenge: described('Return only a new challenge, without using up a prekey', only('only')),
       proofOfWork: described(
         '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
         text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
       ),
     },
-    answers: { 200: json('Each one-time prekey is given once', DrawnPrekeys) },
+    answers: {
+      200: json('A prekey bundle and a challenge. Each one-time prekey is returned only once', DrawnPrekeys),
+    },
     errors: { 404: ['no-such-mailbox'] },
     handler: drawPrekeys,
   },
@@ -148,16 +175,14 @@ export const mailboxRoutes: Routes = {
     access: OWNER,
     path,
     query,
-    body: json('All rules. They replace the old ones', AccessRulesBody),
+    body: json('The complete access rules, which replace the previous ones', AccessRulesBody),
     // Enough for four keys of 43 characters, and the JSON around them.
     bytesMax: KIB,
-    answers: { 204: { description: 'They are in force' } },
+    answers: { 204: { description: 'The rules have been applied' } },
     errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
     handler: setAccess,
   },
 }
-
-const NO_STORE = { 'Cache-Control': 'no-store' }
 
 async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
@@ -183,8 +208,8 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
   'wrong-owner': [403, 'wrong-key', 'the publication belongs to another mailbox'],
   'too-early': [410, 'expired', 'the publication is dated in the future; check the clock'],
   expired: [410, 'expired', 'the publication has expired, or is valid for too long'],
-  signature: [403, 'wrong-signature', 'the signature is not by the owner of the mailbox'],
-  root: [403, 'wrong-signature', 'the one-time prekeys are not those that were signed'],
+  signature: [403, 'wrong-signature', 'the publication is not signed by the owner of the mailbox'],
+  root: [403, 'wrong-signature', 'the one-time prekeys do not match the signed root'],
   path: [403, 'wrong-signature', 'the path of a one-time prekey does not lead to the signed root'],
   'not-a-key': [400, 'malformed', 'a prekey is not a valid key'],
 }

@@ -1,7 +1,7 @@
 // The routes for the health of a network and for the messages that wait in its mailboxes.
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { MAIL_REFUSAL, type MailRefusal } from '../../protocol/mail/frame-types.ts'
+import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import {
@@ -111,7 +111,7 @@ const QueueStats = object(
     total: object({ ...flow, bytes: count, oldestAgeMs: nullable(ms), known: count, refused: count }),
     priorities: perPriority(object(flow)),
     refused: object(
-      Object.fromEntries(Object.keys(MAIL_REFUSAL).map((reason) => [reason, count])) as Record<
+      Object.fromEntries(Object.keys(MAIL_REFUSALS).map((reason) => [reason, count])) as Record<
         MailRefusal,
         typeof count
       >,

@@ -6,8 +6,8 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import {
   MAILBOX_SALT_BYTES,

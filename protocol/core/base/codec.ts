@@ -83,6 +83,10 @@ export const u32: Unsigned = {
   write: (value, to) => to.u32(value),
   read: (from) => from.u32(),
 }
+export const u48: Codec<number> = {
+  write: (value, to) => to.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32),
+  read: (from) => from.u16() * 2 ** 32 + from.u32(),
+}
 /** Eight bytes as a number, which is exact up to 2^53. */
 export const u64: Codec<number> = { write: (value, to) => to.u64(value), read: (from) => from.u64() }
 

@@ -1,19 +1,23 @@
 // The keys of a member and of an epoch, and the encryption of edits, checkpoints and live frames.
 
 import { utf8 } from '../../core/base/bytes.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { type AeadKey, concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
-import { type MemberRecord, NO_BYTES } from '../entry.ts'
+import type { MemberRecord } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
 
-/** Rounds of PBKDF2, as OWASP recommends. Another number gives other documents. */
+/**
+ * PBKDF2 iterations, as recommended by OWASP. Changing this changes the id of every password-protected
+ * document.
+ */
 const ROUNDS = 600_000
 const KEY_BYTES = SIZES.aeadKey
 const ZERO_NONCE = new Uint8Array(SIZES.nonce)
 
-/** The associated data of a ciphertext, so that it cannot pass as another kind. */
+/** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
 type Use = 'edit' | 'checkpoint' | 'live' | 'awareness' | 'peer' | 'previous key'
 
 export function deriveDocumentKey({ hash }: Suite, secret: Uint8Array, label: string): Promise<Uint8Array> {
@@ -25,16 +29,16 @@ export function passwordSeed(subtle: Subtle, network: string, name: string, pass
   return passphraseKey(subtle, password, salt, ROUNDS)
 }
 
-/** The secrets of a member, of an invitation, or of all who know a password. */
+/** The secret keys of a member, of an invitation, or of everyone who knows a password. */
 export interface MemberKeys {
   readonly id: Uint8Array
   readonly key: SigningKey
   readonly seed: Uint8Array
-  /** Opens the document's socket. The edge sees this key, which decrypts nothing. */
+  /** Authenticates the document's socket. The edge sees this key, but it cannot decrypt anything. */
   readonly accessKey: Uint8Array
 }
 
-/** Without an identity, the signing key comes from the seed too. */
+/** Derives a member's keys from a seed. The signing key is the identity's if one is given. */
 export async function memberKeys(
   suite: Suite,
   seed: Uint8Array,
@@ -58,7 +62,7 @@ export async function memberRecord(suite: Suite, member: MemberKeys): Promise<Me
 
 export class EpochKeys {
   readonly #suite: Suite
-  /** The read key, then the write key. Readers have zeros in its place. */
+  /** The read key followed by the write key. For readers, the write key is all zeros. */
   readonly #secret: Uint8Array
   readonly #cipher: AeadKey
   readonly #mac: AeadKey
@@ -83,19 +87,22 @@ export class EpochKeys {
     return concat([nonce, await this.#cipher.seal(nonce, utf8(use), plaintext)])
   }
 
-  /** Resolves to undefined if the bytes are forged, or for another use. */
+  /** Resolves to undefined if the ciphertext is forged or was sealed for a different use. */
   async open(use: Use, sealed: Uint8Array): Promise<Uint8Array | undefined> {
     if (sealed.length < SIZES.nonce + SIZES.tag) return undefined
     return this.#cipher.open(sealed.slice(0, SIZES.nonce), utf8(use), sealed.slice(SIZES.nonce))
   }
 
-  /** The nonce comes from the content. So all members make the same ciphertext, and can vote for its hash. */
+  /**
+   * Derives the nonce from the content, so that all members produce the same ciphertext and can vote on its
+   * hash.
+   */
   async sealCheckpoint(state: Uint8Array): Promise<Uint8Array> {
     const key = await deriveDocumentKey(this.#suite, this.readKey, 'checkpoint nonce')
     return this.seal('checkpoint', state, (await this.#suite.hash.hmac(key, state)).slice(0, SIZES.nonce))
   }
 
-  /** Adds a MAC by the write key, so that a reader cannot forge a live edit. */
+  /** Adds a MAC made with the write key, so that a reader cannot forge a live edit. */
   async sealLive(update: Uint8Array): Promise<Uint8Array> {
     const nonce = this.#suite.random(SIZES.nonce)
     return concat(
@@ -110,7 +117,10 @@ export class EpochKeys {
     return (await this.#mac.open(sealed.slice(0, SIZES.nonce), update, sealed.slice(-SIZES.tag))) && update
   }
 
-  /** A member with an invalid sealing key gets zeros, so that it cannot block a removal. */
+  /**
+   * Encrypts the keys for a member. A member with an invalid sealing key gets zeros, so that it cannot block
+   * a removal.
+   */
   async envelopeFor({ sealingKey, role }: Pick<RosterSlot, 'sealingKey' | 'role'>): Promise<Uint8Array> {
     const shared = await this.#suite.kem.encapsulate(sealingKey)
     if (shared === undefined) return new Uint8Array(KEY_ENVELOPE_BYTES)
@@ -122,7 +132,10 @@ export class EpochKeys {
 
 const forReader = (readKey: Uint8Array) => concat([readKey, new Uint8Array(KEY_BYTES)])
 
-/** Resolves to the keys of all epochs that a slot can open, by epoch. Each epoch's key opens the one before. */
+/**
+ * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's key decrypts the
+ * previous read key.
+ */
 export async function openEpochs(
   suite: Suite,
   roster: DocumentRoster,

@@ -2,6 +2,7 @@
 
 import { equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import { concat, type Hash, type SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
@@ -12,7 +13,6 @@ import {
   type LogEntry,
   type LogPosition,
   type MemberRecord,
-  NO_BYTES,
   parseLogEntry,
 } from '../entry.ts'
 import type { DocumentRoster, RosterChange } from '../roster.ts'
@@ -35,7 +35,10 @@ export class EntrySignatures {
     this.#roster = roster
   }
 
-  /** Parses an entry, and does not verify it. The hash includes the document's id, so no other document accepts the entry. */
+  /**
+   * Parses an entry without verifying it. The hash includes the document's id, so the entry cannot be
+   * replayed in another document.
+   */
   async parse(bytes: Uint8Array): Promise<LogEntry> {
     const entry = parseLogEntry(bytes)
     return { ...entry, hash: await this.#suite.hash.sha256(this.#id, entry.content) }
@@ -47,7 +50,10 @@ export class EntrySignatures {
     return { ...fields, content, hash, signature: await key.sign(ENTRY_CONTEXT, hash) }
   }
 
-  /** A new member signs its record, so that the holder of a link cannot join under another peer's id. */
+  /**
+   * A new member signs its own record, so that the holder of an invitation cannot join under another peer's
+   * id.
+   */
   signJoin(key: SigningKey, record: MemberRecord): Promise<Uint8Array> {
     return key.sign(JOIN_CONTEXT, this.#joinMessage(record, this.#roster.hashAt(this.#roster.version)))
   }
@@ -56,7 +62,10 @@ export class EntrySignatures {
     return { seq: seq + 1, digest: await this.#suite.hash.sha256(digest, hash) }
   }
 
-  /** Checks roles and signatures of edits or votes. An entry without a signature must be `previous` of a later one by its signer. */
+  /**
+   * Checks the roles and signatures of edits or votes. An entry needs no signature if a later entry by the
+   * same signer names it as `previous`.
+   */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
     const covered = new Set<string>()
     const checks = entries.toReversed().map((entry) => {

@@ -1,11 +1,12 @@
-// Why a prekey bundle or an envelope was dropped. Drops are counted, never thrown. They change no prekeys and no sessions.
+// The reasons for dropping a prekey bundle or an envelope. Drops are counted rather than thrown, and never
+// change prekeys or sessions.
 
-/** For publications at the edge, and for bundles at the sender that fetched them. */
+/** Why the edge rejected a publication, or a sender rejected a bundle. */
 export const PREKEY_DROPS = [
   'malformed', // wrong layout or length
   'wrong-owner', // its identity key is not the mailbox owner's
-  'too-early', // made in the future
-  'expired', // past its end, or valid for longer than allowed
+  'too-early', // dated in the future
+  'expired', // past its expiry, or valid for longer than allowed
   'signature', // the signature of the owner is invalid
   'root', // the one-time prekeys of a publication are not the signed ones
   'path', // a one-time prekey has the wrong path, or is not among the signed ones
@@ -13,11 +14,11 @@ export const PREKEY_DROPS = [
 ] as const
 export type PrekeyDrop = (typeof PREKEY_DROPS)[number]
 
-/** For envelopes at the recipient. */
+/** Why the recipient dropped an envelope. */
 export const MAIL_DROPS = [
   'malformed', // unknown size or version, or the decrypted content has the wrong layout
-  'not-for-us', // fits no session and no prekey: for another peer, forged, or from a deleted session
-  'unopened', // fits a session or prekey, but cannot be decrypted: it was changed
+  'not-for-us', // matches no session or prekey: misdirected, forged, or from a deleted session
+  'unopened', // matches a session or prekey, but was tampered with and cannot be decrypted
   'replayed', // received before
   'prekey-used', // its one-time prekey is used, erased or unknown
   'misaddressed', // its introduction is for another peer, or for other keys

@@ -1,32 +1,33 @@
-// The format of envelopes: four sizes, and bytes that look random. A first message has a KEM ciphertext where a later
-// one of the same size has a decoy. So an observer cannot tell them apart.
+// The format of envelopes. They come in four sizes and look like random bytes. Where a first message has a
+// KEM ciphertext, a later message of the same size has a decoy, so an observer cannot tell them apart.
 
+import * as t from '../../core/base/codec.ts'
 import { type AeadKey, concat, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../limits.ts'
-import { expand, ID_BYTES, isZero, LIFE_BYTES, MAILBOX_BYTES, SESSION_ID_BYTES, u32 } from './layout.ts'
+import { CREATED_AT_BYTES, expand, ID_BYTES, isZero, MAILBOX_BYTES, SESSION_ID_BYTES, u32 } from './layout.ts'
 
 export const VERSION = 1
 export const SALT_BYTES = 16
 export const TAG_BYTES = 16
 export const SLOT_AT = 1 + SALT_BYTES + TAG_BYTES
-export const HEADER_BYTES = SIZES.kemCiphertext + SIZES.kemPublicKey + LIFE_BYTES + 4 + 4
+export const HEADER_BYTES = SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 4 + 4
 const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + 4
 export const INTRODUCTION_BYTES =
-  SIZES.signaturePublicKey + SIZES.signature + 4 + LIFE_BYTES + MAILBOX_BYTES + SIZES.kemPublicKey + 32
+  SIZES.signaturePublicKey + SIZES.signature + 4 + CREATED_AT_BYTES + MAILBOX_BYTES + SIZES.kemPublicKey + 32
 
 export const ADDRESS_AT = SLOT_AT + SIZES.kemCiphertext
 export const INTRODUCTION_AT = ADDRESS_AT + ADDRESS_BYTES + SIZES.tag
 const FIRST_BODY_AT = INTRODUCTION_AT + INTRODUCTION_BYTES + SIZES.tag
 const LENGTH_BYTES = 4
 
-/** `first`: the peer has not answered yet, so the message includes an introduction. */
+/** A message is `first` until the peer has replied, and includes an introduction. */
 export type MessageKind = 'first' | 'later'
 export type EnvelopeSize = (typeof MAIL_ENVELOPE_CLASSES)[number]
-const [LEAST] = MAIL_ENVELOPE_CLASSES
+const [SMALLEST] = MAIL_ENVELOPE_CLASSES
 
 /** Returns false for the smallest size, which has no room for the KEM ciphertext or its decoy. */
 export function hasSlot(size: number): boolean {
-  return size > LEAST
+  return size > SMALLEST
 }
 
 export function headerAt(size: number): number {
@@ -37,7 +38,7 @@ export function bodyAt(kind: MessageKind, size: number): number {
   return kind === 'first' ? FIRST_BODY_AT : headerAt(size) + HEADER_BYTES + SIZES.tag
 }
 
-/** Returns how many bytes of content fit. Returns undefined if an envelope of this size cannot have such a message. */
+/** Returns how many bytes of content fit, or undefined if this size is too small for this kind of message. */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
   const room = size - bodyAt(kind, size) - SIZES.tag - LENGTH_BYTES
   return room < 0 ? undefined : room
@@ -47,9 +48,37 @@ export function contentMax(kind: MessageKind, size: EnvelopeSize): number | unde
 export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   const size = MAIL_ENVELOPE_CLASSES.find((each) => (contentMax(kind, each) ?? -1) >= contentBytes)
   if (size !== undefined) return size
-  const most = contentMax(kind, MAIL_ENVELOPE_CLASSES[MAIL_ENVELOPE_CLASSES.length - 1] ?? LEAST)
-  throw new RangeError(`a ${kind} message holds at most ${most} bytes, not ${contentBytes}`)
+  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES[MAIL_ENVELOPE_CLASSES.length - 1] ?? SMALLEST)
+  throw new RangeError(`a ${kind} message holds at max ${max} bytes, not ${contentBytes}`)
 }
+
+/** The encrypted header of a message after the first turn. */
+export const HEADER = t.record({
+  ciphertext: t.bytes(SIZES.kemCiphertext),
+  ratchetKey: t.bytes(SIZES.kemPublicKey),
+  createdAtMs: t.u48,
+  number: t.u32,
+  before: t.u32,
+})
+
+/** The part of a first message that names its one-time prekey and its session. */
+export const ADDRESS = t.record({
+  oneTimeId: t.bytes(ID_BYTES),
+  ciphertext: t.bytes(SIZES.kemCiphertext),
+  session: t.bytes(SESSION_ID_BYTES),
+  number: t.u32,
+})
+
+/** The plaintext of an introduction. */
+export const INITIAL_MESSAGE = t.record({
+  publicKey: t.bytes(SIZES.signaturePublicKey),
+  signature: t.bytes(SIZES.signature),
+  hour: t.u32,
+  createdAtMs: t.u48,
+  mailbox: t.bytes(MAILBOX_BYTES),
+  ratchetKey: t.bytes(SIZES.kemPublicKey),
+  secret: t.bytes(32),
+})
 
 export interface Outside {
   readonly salt: Uint8Array
@@ -73,8 +102,8 @@ export interface SealingKey {
 }
 
 /**
- * Derives a key and a nonce from a secret and the envelope's salt. So a host that encrypts twice from the same state never uses a key and
- * nonce twice.
+ * Derives a key and a nonce from a secret and the envelope's random salt. The salt prevents nonce reuse if a
+ * host encrypts twice from the same state.
  */
 export async function salted(
   { hash, aead }: { readonly hash: Hash; readonly aead: Suite['aead'] },

@@ -1,5 +1,4 @@
-// Public-key encryption of single messages: HPKE (RFC 9180) with one cipher suite. Has base mode, and PSK mode for two
-// sides that share a secret already.
+// Single-shot HPKE (RFC 9180) with one cipher suite, in base mode and PSK mode.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { concat, type Encapsulated, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
@@ -21,7 +20,9 @@ export interface Sealing {
   readonly psk?: Psk
 }
 
-/** Returns the encapsulated key and the ciphertext in one piece. Returns undefined if the recipient's key is invalid. */
+/**
+ * Returns the encapsulated key followed by the ciphertext, or undefined if the recipient's key is invalid.
+ */
 export async function seal(
   suite: Suite,
   recipient: Uint8Array,
@@ -32,7 +33,7 @@ export async function seal(
   return encapsulated && sealWith(suite, encapsulated, plaintext, how)
 }
 
-/** Encrypts with an existing encapsulation. With a fixed one the result is always the same. */
+/** Encrypts with a given encapsulation, which makes the result deterministic. */
 export async function sealWith(
   suite: Suite,
   { ciphertext, sharedSecret }: Encapsulated,

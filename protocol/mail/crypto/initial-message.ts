@@ -1,63 +1,32 @@
-// Begins a session. The sender's introduction proves its identity, and is encrypted to prekeys of the recipient. The signature covers the
-// recipient and its keys, so it is not valid for other recipients. It does not cover the content of the message.
+// Starts a session. The sender's introduction proves its identity, and is encrypted to the recipient's
+// prekeys. Its signature covers the recipient and those prekeys, so it cannot be forwarded to anyone else.
+// The signature does not cover the message content.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
 import { type AeadKey, concat, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
+import { INITIAL_MESSAGE } from './envelope.ts'
 import { schedule } from './hpke.ts'
 import { BOX_ADDRESS, BOX_INTRODUCTION, SIGN_FIRST, TRANSCRIPT } from './labels.ts'
-import {
-  HOUR_MS,
-  hourOf,
-  ID_BYTES,
-  MAILBOX_BYTES,
-  parsed,
-  readU48,
-  SESSION_ID_BYTES,
-  u32,
-  u48,
-} from './layout.ts'
-import type { Bundle } from './prekey-bundle.ts'
+import { hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
+import type { Bundle } from './prekey-publication.ts'
 import { firstTurn, headerKeysOf } from './ratchet.ts'
 import type { Introduction, Session } from './session.ts'
 
-/** This client, and the mailbox for answers. */
+/** This client's identity, and the mailbox to which replies should go. */
 export interface Sender {
   readonly identity: Identity
   /** The 32 bytes of our mailbox's id. */
   readonly mailbox: Uint8Array
 }
 
-export interface InitialMessage {
-  readonly publicKey: Uint8Array
-  readonly signature: Uint8Array
-  readonly hour: number
-  readonly life: number
-  readonly mailbox: Uint8Array
-  readonly ratchetKey: Uint8Array
-  readonly secret: Uint8Array
-}
+type InitialMessage = t.Infer<typeof INITIAL_MESSAGE>
 
-function writeInitialMessage(initialMessage: InitialMessage): Uint8Array {
-  const { publicKey, signature, hour, life, mailbox, ratchetKey, secret } = initialMessage
-  return concat([publicKey, signature, u32(hour), u48(life), mailbox, ratchetKey, secret])
-}
-
-export function readInitialMessage(bytes: Uint8Array): InitialMessage | undefined {
-  return parsed(bytes, (reader) => ({
-    publicKey: reader.bytes(SIZES.signaturePublicKey),
-    signature: reader.bytes(SIZES.signature),
-    hour: reader.u32(),
-    life: readU48(reader),
-    mailbox: reader.bytes(MAILBOX_BYTES),
-    ratchetKey: reader.bytes(SIZES.kemPublicKey),
-    secret: reader.bytes(32),
-  }))
-}
-
-/** The recipient, and the keys that a first message is encrypted to. Both sides know them. */
+/** The recipient and the prekeys to which a first message is encrypted. Both sides know these values. */
 export interface Addressed {
   readonly recipient: Uint8Array
   readonly signedPrekey: Uint8Array
@@ -76,9 +45,9 @@ function transcriptOf(
   initialMessage: Omit<InitialMessage, 'publicKey' | 'signature'>,
 ): Promise<Uint8Array> {
   const { recipient, signedPrekey, oneTimeKey = NO_KEY, oneTimeId, ciphertext } = to
-  const { hour, life, mailbox, ratchetKey, secret } = initialMessage
+  const { hour, createdAtMs, mailbox, ratchetKey, secret } = initialMessage
   const keys = [recipient, signedPrekey, oneTimeKey, oneTimeId, ciphertext]
-  return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(life), mailbox, ratchetKey, secret)
+  return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey, secret)
 }
 
 interface Box {
@@ -86,7 +55,10 @@ interface Box {
   readonly nonce: Uint8Array
 }
 
-/** Returns the key for the address. The recipient tries each of its prekeys on the address, which is small to make this cheap. */
+/**
+ * Derives the key that encrypts the address. The recipient tries each of its prekeys on the address, which is
+ * kept small to make that cheap.
+ */
 export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<Box> {
   return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
 }
@@ -101,31 +73,11 @@ export function introductionBox(
   return schedule(suite, shared, psk === undefined ? { info } : { info, psk })
 }
 
-export interface Address {
-  readonly oneTimeId: Uint8Array
-  readonly ciphertext: Uint8Array
-  readonly session: Uint8Array
-  readonly number: number
-}
-
-export function writeAddress({ oneTimeId, ciphertext, session, number }: Address): Uint8Array {
-  return concat([oneTimeId, ciphertext, session, u32(number)])
-}
-
-export function readAddress(bytes: Uint8Array): Address | undefined {
-  return parsed(bytes, (reader) => ({
-    oneTimeId: reader.bytes(ID_BYTES),
-    ciphertext: reader.bytes(SIZES.kemCiphertext),
-    session: reader.bytes(SESSION_ID_BYTES),
-    number: reader.u32(),
-  }))
-}
-
 export async function initiateSession(
   suite: Suite,
   { identity, mailbox }: Sender,
   bundle: Bundle,
-  life: number,
+  createdAtMs: number,
   nowMs: number,
 ): Promise<Session> {
   const oneTime = bundle.oneTime && (await encapsulated(suite, bundle.oneTime.publicKey))
@@ -138,7 +90,7 @@ export async function initiateSession(
   }
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
-  const unsigned = { hour: hourOf(nowMs), life, mailbox, ratchetKey, secret: suite.random(32) }
+  const unsigned = { hour: hourOf(nowMs), createdAtMs, mailbox, ratchetKey, secret: suite.random(32) }
   const transcript = await transcriptOf(suite, to, identity.id, unsigned)
   const signature = await identity.key.sign(SIGN_FIRST, transcript)
   const introduction: Introduction = {
@@ -146,18 +98,18 @@ export async function initiateSession(
     oneTimeId: to.oneTimeId,
     ciphertext: to.ciphertext,
     oneTimeSecret: oneTime?.sharedSecret ?? new Uint8Array(SIZES.sharedSecret),
-    initialMessage: writeInitialMessage({ ...unsigned, publicKey: identity.key.publicKey, signature }),
+    initialMessage: t.encode(INITIAL_MESSAGE, { ...unsigned, publicKey: identity.key.publicKey, signature }),
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
   const { root, chain } = await firstTurn(suite.hash, unsigned.secret, transcript)
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
     begun: 'here',
-    peerLife: 0,
+    peerCreatedAtMs: 0,
     turn: 0,
     root,
     phase: {
-      kind: 'speaking',
+      kind: 'sending',
       key: chain,
       next: 0,
       before: 0,
@@ -174,7 +126,7 @@ export async function initiateSession(
 
 export async function encapsulated(suite: Suite, publicKey: Uint8Array) {
   const made = await suite.kem.encapsulate(publicKey)
-  if (made === undefined) throw new TypeError('invalid prekey: it must be checked when the bundle is read')
+  if (made === undefined) throw new TypeError('invalid prekey: readBundle should have rejected it')
   return made
 }
 
@@ -184,7 +136,10 @@ export interface Begun {
   readonly session: Session
 }
 
-/** Verifies the peer's introduction, and returns the session that it begins. Cheap checks come before the signature. */
+/**
+ * Verifies the peer's introduction and returns the new session. The cheap checks run before the signature
+ * check.
+ */
 export async function acceptSession(
   suite: Suite,
   to: Addressed,
@@ -194,7 +149,8 @@ export async function acceptSession(
 ): Promise<Begun | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
-  // An introduction from the future is accepted. Its sender was told that the mailbox has it, and only a clock is wrong.
+  // Accept introductions dated in the future: only a clock is wrong, and the sender has been told that the
+  // message was stored.
   if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
     return 'hour'
   const transcript = await transcriptOf(suite, to, from, initialMessage)
@@ -214,10 +170,10 @@ export async function acceptSession(
     id,
     begun: 'there',
     // Without the upper bound, a session from the far future would be preferred to all later ones.
-    peerLife: Math.max(1, Math.min(initialMessage.life, nowMs + MAIL_CLOCK_SKEW_MS)),
+    peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,
     root,
-    phase: { kind: 'listening', peerKey: initialMessage.ratchetKey.slice(), before: 0 },
+    phase: { kind: 'receiving', peerKey: initialMessage.ratchetKey.slice(), before: 0 },
     receiving: [{ turn: 0, headerKeys: undefined, key: chain, next: 0, skipped: [] }],
   }
   return { from, mailbox: initialMessage.mailbox.slice(), session }

@@ -1,13 +1,16 @@
-// Labels that separate the uses of mail's hashes, keys and signatures. Each label has one use, and bytes of a fixed length follow it.
+// Domain separation labels for mail's hashes, keys and signatures. Each label has a single use, and is
+// followed only by fixed-length data.
 
 import { utf8 } from '../../core/base/bytes.ts'
 
-/** Contexts of ML-DSA signatures. Only the owner may offer its prekeys, because strangers encrypt to them. */
+/** Signature context for prekeys, which only their owner may publish. */
 export const SIGN_PREKEYS = utf8('waypost/1 prekeys')
-/** Proves the sender to one recipient. The recipient could show the signature to others. */
+/**
+ * Signature context for introductions. The signature is not deniable: the recipient could show it to others.
+ */
 export const SIGN_FIRST = utf8('waypost/1 first message')
 
-/** For MACs with an access key. The owner gives this key to contacts, so it must be useful for nothing else. */
+/** For MACs made with an access key. Contacts know that key, so it must not be useful for anything else. */
 export const ACCESS = utf8('waypost/1 mailbox access')
 /** For the resource of a proof of work. The audience follows the label, so a proof for one edge is not valid at another. */
 export const PROOF_OF_WORK = utf8('waypost/1 mailbox stamp')
@@ -15,24 +18,26 @@ export const PROOF_OF_WORK = utf8('waypost/1 mailbox stamp')
 /** HPKE info strings: for the address, which the recipient tries its prekeys on, and for the introduction, which names the sender. */
 export const BOX_ADDRESS = utf8('waypost/1 mail address')
 export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
-/** For the transcript that the sender signs. Its hash also gives the new session its id. */
+/** For the transcript that the sender signs. The transcript's hash is also the source of the session id. */
 export const TRANSCRIPT = utf8('waypost/1 mail transcript')
 
-/** Derive the root and the chain of a session's first turn from the introduction's secret. */
+/** For deriving the root key and chain key of a session's first turn from the introduction's secret. */
 export const FIRST_ROOT = utf8('waypost/1 mail first root')
 export const FIRST_CHAIN = utf8('waypost/1 mail first chain')
-/** Derive the next root and the turn's chain from the last root and the secret in the turn's ciphertext. */
+/** For deriving a turn's root key and chain key from the previous root key and the turn's shared secret. */
 export const TURN_ROOT = utf8('waypost/1 mail turn root')
 export const TURN_CHAIN = utf8('waypost/1 mail turn chain')
-/** Derive from a root the keys that find the messages of the next turn and encrypt their headers. */
+/**
+ * For deriving, from a root key, the keys that identify the next turn's messages and encrypt their headers.
+ */
 export const NEXT_TAGS = utf8('waypost/1 mail tags')
 export const NEXT_HEADERS = utf8('waypost/1 mail headers')
 /**
- * Derive from a chain key the key of one message and the next chain key. A message key reveals no other key, and a chain key reveals no
- * earlier one.
+ * For deriving a message key and the next chain key from a chain key. A message key reveals no other key, and
+ * a chain key reveals no earlier one.
  */
 export const CHAIN_MESSAGE = utf8('waypost/1 mail message')
 export const CHAIN_STEP = utf8('waypost/1 mail step')
-/** Derive the key and the nonce of the header and of the body, from a secret and the envelope's salt. */
+/** For deriving the key and nonce of the header and of the body from a secret and the envelope's salt. */
 export const SEAL_HEADER = utf8('waypost/1 mail header')
 export const SEAL_BODY = utf8('waypost/1 mail body')

@@ -1,5 +1,6 @@
-// A Merkle tree, so that one signature covers many prekeys. It always has 64 leaves, so all paths have the same length. Leaves and nodes
-// are hashed with different prefixes, so a node cannot pass as a leaf. A missing leaf is zeros, which is the hash of no known input.
+// A Merkle tree that lets one signature cover many prekeys. It always has 64 leaves, so all paths have the
+// same length. Leaves and inner nodes are hashed with different prefixes, so that a node cannot be passed off
+// as a leaf. Unused leaves are all zeros, which has no known preimage.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { concat, type Hash, SIZES } from '../../core/crypto/suite.ts'

@@ -1,14 +1,19 @@
-// The binary format of prekey publications. The edge splits a publication, and verifies it before storing it. This
-// needs only a hash and ML-DSA verification, so ciphers and key encapsulation stay out of the Worker's bundle.
+// The format and verification of published prekeys.
+//
+// An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge verifies and
+// splits it, and gives each new sender a bundle of the head and one of those prekeys. The sender verifies the
+// bundle again before using any key in it.
 
 import { equalBytes, utf8 } from '../../core/base/bytes.ts'
-import { concat, type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
+import * as t from '../../core/base/codec.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
+import { concat, type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits.ts'
-import type { PrekeyDrop } from './drops.ts'
+import { type Dropped, dropped, type PrekeyDrop } from './drops.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { HOUR_MS, ID_BYTES, parsed, u32 } from './layout.ts'
-import { leafOf, PATH_BYTES, treeOf } from './merkle-tree.ts'
+import { ID_BYTES } from './layout.ts'
+import { isInTree, leafOf, PATH_BYTES, treeOf } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
 const COUNT_AT = MAGIC.length
@@ -17,77 +22,53 @@ export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signa
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
 export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,210
 
-export interface Terms {
-  /** Number of one-time prekeys that were signed with it. */
-  readonly count: number
-  readonly madeHour: number
-  readonly endHour: number
+/** What the owner signs, after the magic bytes. */
+const TERMS = {
+  /** The number of one-time prekeys that the signature covers. */
+  count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),
+  madeHour: t.u32,
+  endHour: t.u32,
   /** The signed prekey. */
-  readonly publicKey: Uint8Array
-  readonly root: Uint8Array
+  publicKey: t.bytes(SIZES.kemPublicKey),
+  root: t.bytes(SIZES.hash),
 }
+const HEAD = t.record({
+  magic: t.checked(t.bytes(MAGIC.length), (magic) => equalBytes(magic, MAGIC)),
+  ...TERMS,
+  ownerKey: t.bytes(SIZES.signaturePublicKey),
+  signature: t.bytes(SIZES.signature),
+})
+type Head = t.Infer<typeof HEAD>
 
-export interface Head extends Terms {
-  readonly covered: Uint8Array
-  readonly ownerKey: Uint8Array
-  readonly signature: Uint8Array
-}
+const ONE_TIME = t.record({
+  index: t.u8,
+  id: t.bytes(ID_BYTES),
+  publicKey: t.bytes(SIZES.kemPublicKey),
+  path: t.bytes(PATH_BYTES),
+})
 
-export interface OneTime {
-  readonly index: number
-  readonly id: Uint8Array
-  readonly publicKey: Uint8Array
-  readonly path: Uint8Array
-}
+export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
+export const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
+export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) => t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
 /** Returns the bytes that the owner signs, without the owner's PeerId. */
-export function coveredHead({ count, madeHour, endHour, publicKey, root }: Terms): Uint8Array {
-  return concat([MAGIC, Uint8Array.of(count), u32(madeHour), u32(endHour), publicKey, root])
+export function coveredHead(terms: t.RecordOf<typeof TERMS>): Uint8Array {
+  return concat([MAGIC, t.encode(t.record(TERMS), terms, COVERED_BYTES)])
 }
 
 export function signedHead(owner: Uint8Array, covered: Uint8Array): Uint8Array {
   return concat([owner, covered])
 }
 
-export function readHead(bytes: Uint8Array): Head | undefined {
-  return parsed(bytes, (reader) => {
-    const magic = reader.bytes(MAGIC.length)
-    const head = {
-      count: reader.u8(),
-      madeHour: reader.u32(),
-      endHour: reader.u32(),
-      publicKey: reader.bytes(SIZES.kemPublicKey),
-      root: reader.bytes(SIZES.hash),
-      covered: bytes.subarray(0, COVERED_BYTES),
-      ownerKey: reader.bytes(SIZES.signaturePublicKey),
-      signature: reader.bytes(SIZES.signature),
-    }
-    return equalBytes(magic, MAGIC) && head.count <= MAIL_ONE_TIME_MAX ? head : undefined
-  })
-}
-
-export function writeOneTime({ index, id, publicKey, path }: OneTime): Uint8Array {
-  return concat([Uint8Array.of(index), id, publicKey, path])
-}
-
-export function readOneTime(bytes: Uint8Array): OneTime | undefined {
-  return parsed(bytes, (reader) => ({
-    index: reader.u8(),
-    id: reader.bytes(ID_BYTES),
-    publicKey: reader.bytes(SIZES.kemPublicKey),
-    path: reader.bytes(PATH_BYTES),
-  }))
-}
-
 export interface Split {
   readonly head: Uint8Array
-  /** The edge gives each to one sender, after the head. */
+  /** The edge appends one of these to the head in each bundle. */
   readonly oneTime: readonly { readonly id: Uint8Array; readonly bytes: Uint8Array }[]
 }
 
 /**
- * Splits a publication into views of its bytes, and checks only the layout. Returns undefined if that is wrong, or if the number of
- * one-time prekeys differs from the head.
+ * Splits a publication into views of its bytes, checking only the layout. Returns undefined if it is
+ * malformed.
  */
 export function splitPublication(bytes: Uint8Array): Split | undefined {
   const count = bytes[COUNT_AT] ?? 0
@@ -109,7 +90,10 @@ export function joinBundle(head: Uint8Array, oneTime: Uint8Array | undefined): U
 
 type Checking = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
-/** Checks the owner, then the time, then the signature: the cheapest first. Returns undefined if all are valid. */
+/**
+ * Checks the owner, the validity period and the signature, cheapest first. Returns undefined if all are
+ * valid.
+ */
 export async function checkHead(
   { hash, signatures }: Checking,
   head: Head,
@@ -120,14 +104,14 @@ export async function checkHead(
   const [madeMs, endMs] = [head.madeHour * HOUR_MS, head.endHour * HOUR_MS]
   if (madeMs > nowMs + MAIL_CLOCK_SKEW_MS) return 'too-early'
   if (endMs <= nowMs || endMs <= madeMs || endMs - madeMs > MAIL_PREKEY_MS) return 'expired'
-  const signed = signedHead(owner, head.covered)
+  const signed = signedHead(owner, coveredHead(head))
   const isSigned = await signatures.verify(head.ownerKey, SIGN_PREKEYS, signed, head.signature)
   return isSigned ? undefined : 'signature'
 }
 
 /**
- * Makes all checks that the edge needs before it stores a publication. Returns undefined if it is valid. Costs two hashes for each prekey,
- * and one signature verification.
+ * Runs every check that the edge needs before storing a publication, and returns undefined if it is valid.
+ * This costs one signature verification and two hashes per prekey.
  */
 export async function verifyPublication(
   suite: Checking,
@@ -146,4 +130,38 @@ export async function verifyPublication(
   const tree = await treeOf(suite.hash, leaves)
   if (!equalBytes(tree.root, head.root)) return 'root'
   return oneTime.every(({ index, path }) => equalBytes(path, tree.path(index))) ? undefined : 'path'
+}
+
+/** The verified prekeys of one peer. A first message is encrypted to them. */
+export interface Bundle {
+  readonly kind: 'bundle'
+  /** The 32 bytes of the owner's PeerId. */
+  readonly owner: Uint8Array
+  readonly signedPrekey: Uint8Array
+  readonly endHour: number
+  readonly oneTime: { readonly id: Uint8Array; readonly publicKey: Uint8Array } | undefined
+}
+
+export async function readBundle(
+  suite: Suite,
+  bytes: Uint8Array,
+  owner: Uint8Array,
+  nowMs: number,
+): Promise<Bundle | Dropped<PrekeyDrop>> {
+  const hasOneTime = bytes.length === HEAD_BYTES + ONE_TIME_BYTES
+  const head = readHead(bytes.slice(0, HEAD_BYTES))
+  const oneTime = hasOneTime ? readOneTime(bytes.slice(HEAD_BYTES)) : undefined
+  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES)) return dropped('malformed')
+  const wrong = await checkHead(suite, head, owner, nowMs)
+  if (wrong !== undefined) return dropped(wrong)
+  if (oneTime !== undefined) {
+    const { index, id, publicKey, path } = oneTime
+    const leaf = await leafOf(suite.hash, id, publicKey)
+    if (index >= head.count || !(await isInTree(suite.hash, head.root, index, leaf, path)))
+      return dropped('path')
+  }
+  // Reject invalid keys here, because encrypting to them would throw later.
+  for (const key of [head.publicKey, ...(oneTime === undefined ? [] : [oneTime.publicKey])])
+    if ((await suite.kem.encapsulate(key)) === undefined) return dropped('not-a-key')
+  return { kind: 'bundle', owner, signedPrekey: head.publicKey, endHour: head.endHour, oneTime }
 }

@@ -1,21 +1,23 @@
-// An owner's prekeys. Only their seeds are stored, until a prekey is used or no message for it can arrive any more.
-// Sessions that began without a one-time prekey are remembered, so that a first message cannot be replayed.
+// An owner's prekeys. Only their seeds are stored, and each is erased once it has been used or no message for
+// it can arrive any more. Sessions that began without a one-time prekey are remembered, so that their first
+// message cannot be replayed.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
 import { concat, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Identity } from '../../core/identity/keys.ts'
 import {
   MAIL_LATE_MS,
-  MAIL_ONE_TIME_KEPT_MAX,
   MAIL_ONE_TIME_MAX,
+  MAIL_ONE_TIME_RETAINED_MAX,
   MAIL_PREKEY_MS,
   MAIL_REMEMBERED_MAX,
   MAIL_REMEMBERED_OF_PEER_MAX,
   MAIL_REPEAT_MS,
-  MAIL_SIGNED_KEPT_MAX,
+  MAIL_SIGNED_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { HOUR_MS, hourOf, ID_BYTES, isZero } from './layout.ts'
+import { hourOf, ID_BYTES, isZero } from './layout.ts'
 import { leafOf, treeOf } from './merkle-tree.ts'
 import { coveredHead, signedHead, writeOneTime } from './prekey-publication.ts'
 
@@ -35,12 +37,12 @@ export interface OneTimePrekey {
 
 /** A session that began without a one-time prekey. It is remembered until its signed prekey is erased. */
 export interface Remembered {
-  /** The first 10 bytes of the session's id, then the first 6 of the sender's. */
+  /** The first 10 bytes of the session id, followed by the first 6 bytes of the sender's id. */
   readonly session: Uint8Array
   readonly eraseHour: number
 }
 
-/** `signed` and `oneTime` have the newest first. */
+/** `signed` and `oneTime` are ordered newest first. */
 export interface Prekeys {
   readonly signed: readonly SignedPrekey[]
   readonly oneTime: readonly OneTimePrekey[]
@@ -48,9 +50,9 @@ export interface Prekeys {
 }
 
 export interface Published {
-  /** For the edge. */
+  /** The public part, to be sent to the edge. */
   readonly publication: Uint8Array
-  /** Secret. Commit them before the edge gets the publication. */
+  /** The secret part. Commit it before sending the publication. */
   readonly prekeys: Prekeys
 }
 
@@ -59,7 +61,10 @@ const SESSION_PREFIX_BYTES = 10
 const SENDER_PREFIX_BYTES = 6
 const LINGER_HOURS = (MAIL_REPEAT_MS + MAIL_LATE_MS) / HOUR_MS
 
-/** Makes a new signed prekey, and one-time prekeys for it. Earlier prekeys stay until no message for them can arrive. */
+/**
+ * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained while messages
+ * for them can still arrive.
+ */
 export async function makePrekeys(
   suite: Suite,
   owner: Identity,
@@ -71,8 +76,8 @@ export async function makePrekeys(
   const endHour = madeHour + MAIL_PREKEY_MS / HOUR_MS
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
-  const kept = superseded(forgetOldPrekeys(before, nowMs), madeHour)
-  return publish(suite, owner, { ...kept, signed: [signed, ...kept.signed] }, madeHour, count)
+  const retained = superseded(forgetOldPrekeys(before, nowMs), madeHour)
+  return publish(suite, owner, { ...retained, signed: [signed, ...retained.signed] }, madeHour, count)
 }
 
 /** Makes more one-time prekeys for the current signed prekey. Call this when the edge has few left. */
@@ -83,47 +88,50 @@ export async function replenish(
   before: Prekeys,
   count: number = MAIL_ONE_TIME_MAX,
 ): Promise<Published> {
-  const kept = forgetOldPrekeys(before, nowMs)
-  const newest = kept.signed[0]
+  const retained = forgetOldPrekeys(before, nowMs)
+  const newest = retained.signed[0]
   if (newest === undefined || newest.endHour <= hourOf(nowMs))
     throw new TypeError('one-time prekeys need a signed prekey')
-  return publish(suite, owner, kept, hourOf(nowMs), count)
+  return publish(suite, owner, retained, hourOf(nowMs), count)
 }
 
 async function publish(
   suite: Suite,
   { key, id: owner }: Identity,
-  kept: Prekeys,
+  retained: Prekeys,
   nowHour: number,
   count: number,
 ): Promise<Published> {
-  const signed = kept.signed[0]
+  const signed = retained.signed[0]
   if (signed === undefined) throw new TypeError('nothing to publish')
   if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_MAX)
     throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_MAX} one-time prekeys`)
   const { publicKey } = await keyPairOf(suite, signed)
-  const made: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
+  const generated: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
   for (let index = 0; index < count; index++) {
     const [id, seed] = [suite.random(ID_BYTES), suite.random(SIZES.kemSeed)]
     const pair = await suite.kem.keyPair(seed)
-    made.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
+    generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
   }
-  const leaves = await Promise.all(made.map((one) => leafOf(suite.hash, one.id, one.publicKey)))
+  const leaves = await Promise.all(generated.map((one) => leafOf(suite.hash, one.id, one.publicKey)))
   const tree = await treeOf(suite.hash, leaves)
   const covered = coveredHead({ ...signed, count, publicKey, root: tree.root })
   const signature = await key.sign(SIGN_PREKEYS, signedHead(owner, covered))
-  const parts = made.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
+  const parts = generated.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
   const oneTime = [
-    ...made.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
-    ...withEarlierErasure(kept.oneTime, nowHour),
+    ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
+    ...withEarlierErasure(retained.oneTime, nowHour),
   ]
   return {
     publication: concat([covered, key.publicKey, signature, ...parts]),
-    prekeys: bounded({ ...kept, oneTime }),
+    prekeys: bounded({ ...retained, oneTime }),
   }
 }
 
-/** The edge gives out only the new signed prekey. Earlier ones stay while introductions to them are repeated or may arrive late. */
+/**
+ * Once a signed prekey is replaced, it only has to be retained while introductions to it may be repeated or
+ * arrive late.
+ */
 function superseded(prekeys: Prekeys, nowHour: number): Prekeys {
   return { ...prekeys, signed: withEarlierErasure(prekeys.signed, nowHour) }
 }
@@ -137,15 +145,15 @@ function withEarlierErasure<Key extends { readonly eraseHour: number }>(
 
 function bounded({ signed, oneTime, remembered }: Prekeys): Prekeys {
   return {
-    signed: signed.slice(0, MAIL_SIGNED_KEPT_MAX),
-    oneTime: oneTime.slice(0, MAIL_ONE_TIME_KEPT_MAX),
+    signed: signed.slice(0, MAIL_SIGNED_RETAINED_MAX),
+    oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX),
     remembered,
   }
 }
 
 /**
- * Deletes old prekeys, because a stored key can be stolen. Call this once a day, and commit the result. Returns the same object if no
- * prekey is old.
+ * Erases expired prekeys, for forward secrecy. Call this once a day and commit the result. Returns the same
+ * object if nothing has expired.
  */
 export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
   const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > hourOf(nowMs)
@@ -178,8 +186,11 @@ export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): 
   return own.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
-/** Removes the one-time prekey that began a session. Without one, remembers the session, so that it cannot begin twice. */
-export function spent(
+/**
+ * Erases the one-time prekey that began a session. If there was none, remembers the session instead, so that
+ * it cannot be replayed.
+ */
+export function consumePrekey(
   prekeys: Prekeys,
   signed: SignedPrekey,
   oneTimeId: Uint8Array,
@@ -196,7 +207,7 @@ export function spent(
   return { ...prekeys, remembered }
 }
 
-/** Key pairs by seed, because deriving them is slow. A pair is garbage-collected with its seed. */
+/** Caches key pairs by seed, because deriving them is slow. A pair is garbage-collected with its seed. */
 const pairs = new WeakMap<Suite['kem'], WeakMap<Uint8Array, Promise<KemKeyPair>>>()
 
 export function keyPairOf({ kem }: Suite, { seed }: { readonly seed: Uint8Array }): Promise<KemKeyPair> {

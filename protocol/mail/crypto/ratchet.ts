@@ -1,5 +1,6 @@
-// The ratchet. Each turn gets new secrets from a key encapsulation, and each message gets a new key from a hash. A thief of the state can
-// read the rest of the current turn. Earlier messages stay secret, and so do later ones after both sides have begun a new turn.
+// The double ratchet. Each turn gets new secrets from a key encapsulation, and each message gets a new key
+// from a hash chain. An attacker who steals the state can read the rest of the current turn. Earlier messages
+// stay secret, and later ones are secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
@@ -14,7 +15,7 @@ import {
   TURN_ROOT,
 } from './labels.ts'
 import { expand, u32 } from './layout.ts'
-import type { HeaderKeys, ReceivingChain, Session, Skipped, Speaking } from './session.ts'
+import type { HeaderKeys, ReceivingChain, SendingPhase, Session, Skipped } from './session.ts'
 
 export interface TurnSecrets {
   readonly root: Uint8Array
@@ -50,7 +51,10 @@ export async function turnSecrets(
   return secrets
 }
 
-/** Derives the keys from the root of the previous turn. So the recipient can find a turn before it has decrypted any message of it. */
+/**
+ * Derives a turn's header keys from the previous turn's root key, so that the recipient can recognise the
+ * turn before decrypting any of its messages.
+ */
 export async function headerKeysOf(hash: Hash, root: Uint8Array, turn: number): Promise<HeaderKeys> {
   return {
     tags: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
@@ -64,33 +68,33 @@ export async function tagOf(hash: Hash, tags: Uint8Array, salt: Uint8Array): Pro
 
 export interface SendingStep {
   readonly session: Session
-  readonly speaking: Speaking
+  readonly sending: SendingPhase
   readonly messageKey: Uint8Array
   readonly number: number
 }
 
-/** Returns the key of our next message. Begins a new turn if the peer's message was the last. */
+/** Returns the key for our next message, starting a new turn if the last message was the peer's. */
 export async function nextSendingKey(suite: Suite, session: Session): Promise<SendingStep> {
-  const begun = session.phase.kind === 'speaking' ? session : await beginTurn(suite, session)
-  const phase = begun.phase as Speaking
+  const begun = session.phase.kind === 'sending' ? session : await beginTurn(suite, session)
+  const phase = begun.phase as SendingPhase
   const { messageKey, chain } = await step(suite.hash, phase.key)
-  const speaking = { ...phase, key: chain, next: phase.next + 1 }
-  return { session: { ...begun, phase: speaking }, speaking, messageKey, number: phase.next }
+  const sending = { ...phase, key: chain, next: phase.next + 1 }
+  return { session: { ...begun, phase: sending }, sending, messageKey, number: phase.next }
 }
 
 async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   const { phase, root } = session
-  if (phase.kind !== 'listening') throw new TypeError('it is our turn already')
+  if (phase.kind !== 'receiving') throw new TypeError('it is our turn already')
   const turn = session.turn + 1
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
   const encapsulated = await suite.kem.encapsulate(phase.peerKey)
   if (encapsulated === undefined)
-    throw new TypeError('invalid ratchet key: it must be checked when it is received')
+    throw new TypeError('invalid ratchet key: it should have been rejected when it was received')
   const { ciphertext, sharedSecret } = encapsulated
   const secrets = await turnSecrets(suite.hash, session, turn, sharedSecret, { ciphertext, ratchetKey })
-  const speaking: Speaking = {
-    kind: 'speaking',
+  const sending: SendingPhase = {
+    kind: 'sending',
     key: secrets.chain,
     next: 0,
     before: phase.before,
@@ -101,7 +105,7 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
     seed,
     answer: await headerKeysOf(suite.hash, secrets.root, turn + 1),
   }
-  return { ...session, turn, root: secrets.root, phase: speaking }
+  return { ...session, turn, root: secrets.root, phase: sending }
 }
 
 async function step(hash: Hash, key: Uint8Array) {
@@ -112,10 +116,10 @@ async function step(hash: Hash, key: Uint8Array) {
 }
 
 /**
- * Advances the chain to a message number, and keeps the keys of skipped messages. Needs a chain with a key, and a number that is not below
- * `next`.
+ * Advances the chain to a message number, retaining the keys of skipped messages. The chain must still have a
+ * key, and `number` must be at least `next`.
  */
-async function upTo(
+async function advanceTo(
   hash: Hash,
   chain: ReceivingChain,
   number: number,
@@ -132,8 +136,11 @@ async function upTo(
   return { ...chain, key, next, skipped }
 }
 
-/** Ends a turn of the peer's, and keeps the keys of its missing messages. The peer's next turn has the `length` of this one. */
-export async function closed(
+/**
+ * Closes one of the peer's turns, retaining the keys of its missing messages. `length` comes from the header
+ * of the peer's next turn.
+ */
+export async function closeChain(
   hash: Hash,
   chain: ReceivingChain,
   length: number,
@@ -141,7 +148,7 @@ export async function closed(
 ): Promise<ReceivingChain | 'too-far'> {
   if (chain.key === undefined) return chain
   if (length - chain.next > MAIL_SKIPPED_MAX) return 'too-far'
-  return { ...(await upTo(hash, chain, length, nowMs)), key: undefined }
+  return { ...(await advanceTo(hash, chain, length, nowMs)), key: undefined }
 }
 
 export interface ReceivingStep {
@@ -164,7 +171,7 @@ export async function receivingKey(
   if (number < chain.next) return 'replayed'
   if (chain.key === undefined) return 'unopened'
   if (number - chain.next > MAIL_SKIPPED_MAX) return 'too-far'
-  const reached = await upTo(hash, chain, number, nowMs)
+  const reached = await advanceTo(hash, chain, number, nowMs)
   if (reached.key === undefined) return 'unopened'
   const { messageKey, chain: after } = await step(hash, reached.key)
   return { chain: { ...reached, key: after, next: number + 1 }, messageKey }

@@ -1,191 +1,96 @@
 // Converts prekeys and sessions to bytes for the host's storage. The bytes contain secrets. Unpacking returns undefined
 // if they are damaged or have another version.
 
-import { type Reader, Writer } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
+import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { INTRODUCTION_BYTES } from './envelope.ts'
-import { ID_BYTES, MAILBOX_BYTES, PEER_BYTES, parsed, readU48, SESSION_ID_BYTES, u48 } from './layout.ts'
+import { ID_BYTES, MAILBOX_BYTES, SESSION_ID_BYTES } from './layout.ts'
 import type { Prekeys } from './prekeys.ts'
-import type {
-  Correspondence,
-  HeaderKeys,
-  Introduction,
-  Listening,
-  ReceivingChain,
-  Session,
-  Speaking,
-} from './session.ts'
+import type { SessionRecord } from './session.ts'
 
 const VERSION = 1
-const KEY_BYTES = 32
 
-/** Writes whether an optional value is there, then the value. */
-function maybe<T>(writer: Writer, value: T | undefined, write: (value: T) => void): void {
-  writer.u8(value === undefined ? 0 : 1)
-  if (value !== undefined) write(value)
+/** Decodes to a copy, because a view would keep the whole buffer and its old secrets in memory. */
+function copied(length: number): t.Codec<Uint8Array> {
+  return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }
 
-function readMaybe<T>(reader: Reader, read: () => T): T | undefined {
-  return reader.u8() === 0 ? undefined : read()
-}
-
-function list<T>(writer: Writer, items: readonly T[], write: (item: T) => void): void {
-  writer.u16(items.length)
-  for (const item of items) write(item)
-}
-
-function readList<T>(reader: Reader, read: () => T): T[] {
-  const length = reader.u16()
-  const items: T[] = []
-  for (let i = 0; i < length; i++) items.push(read())
-  return items
-}
-
-/** Copies the bytes, because a view would keep the whole buffer alive. */
-const copy = (reader: Reader, length: number) => reader.bytes(length).slice()
-
-export function packPrekeys({ signed, oneTime, remembered }: Prekeys): Uint8Array {
-  const writer = new Writer(4_096).u8(VERSION)
-  list(writer, signed, ({ seed, madeHour, endHour, eraseHour }) =>
-    writer.bytes(seed).u32(madeHour).u32(endHour).u32(eraseHour),
-  )
-  list(writer, oneTime, ({ id, seed, eraseHour }) => writer.bytes(id).bytes(seed).u32(eraseHour))
-  list(writer, remembered, ({ session, eraseHour }) => writer.bytes(session).u32(eraseHour))
-  return writer.done()
-}
-
-export function unpackPrekeys(bytes: Uint8Array): Prekeys | undefined {
-  return parsed(bytes, (reader) => {
-    if (reader.u8() !== VERSION) return undefined
-    const hour = () => reader.u32()
-    const seed = () => copy(reader, SIZES.kemSeed)
-    const signed = readList(reader, () => ({
-      seed: seed(),
-      madeHour: hour(),
-      endHour: hour(),
-      eraseHour: hour(),
-    }))
-    const oneTime = readList(reader, () => ({ id: copy(reader, ID_BYTES), seed: seed(), eraseHour: hour() }))
-    const remembered = readList(reader, () => ({
-      session: copy(reader, SESSION_ID_BYTES),
-      eraseHour: hour(),
-    }))
-    return { signed, oneTime, remembered }
-  })
-}
-
-export function packCorrespondence({ peer, life, mailbox, sessions }: Correspondence): Uint8Array {
-  const writer = new Writer(8_192).u8(VERSION).bytes(peer).bytes(u48(life))
-  maybe(writer, mailbox, (bytes) => writer.bytes(bytes))
-  list(writer, sessions, (session) => writeSession(writer, session))
-  return writer.done()
-}
-
-export function unpackCorrespondence(bytes: Uint8Array): Correspondence | undefined {
-  return parsed(bytes, (reader) => {
-    if (reader.u8() !== VERSION) return undefined
-    return {
-      peer: copy(reader, PEER_BYTES),
-      life: readU48(reader),
-      mailbox: readMaybe(reader, () => copy(reader, MAILBOX_BYTES)),
-      sessions: readList(reader, () => readSession(reader)),
-    }
-  })
-}
-
-function writeSession(writer: Writer, session: Session): void {
-  const { id, begun, peerLife, turn, root, phase, receiving } = session
-  writer.bytes(id).u8(begun === 'here' ? 1 : 0)
-  writer.bytes(u48(peerLife)).u32(turn).bytes(root)
-  writer.u8(phase.kind === 'speaking' ? 1 : 0)
-  if (phase.kind === 'speaking') writeSpeaking(writer, phase)
-  else writer.bytes(phase.peerKey).u32(phase.before)
-  list(writer, receiving, (chain) => writeChain(writer, chain))
-}
-
-function readSession(reader: Reader): Session {
+/** A flag that says whether the value follows. */
+function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return {
-    id: copy(reader, SESSION_ID_BYTES),
-    begun: reader.u8() === 1 ? 'here' : 'there',
-    peerLife: readU48(reader),
-    turn: reader.u32(),
-    root: copy(reader, KEY_BYTES),
-    phase: reader.u8() === 1 ? readSpeaking(reader) : readListening(reader),
-    receiving: readList(reader, () => readChain(reader)),
+    write: (value, to) => (value === undefined ? to.u8(0) : codec.write(value, to.u8(1))),
+    read: (from) => (t.flag.read(from) ? codec.read(from) : undefined),
   }
 }
 
-function readListening(reader: Reader): Listening {
-  return { kind: 'listening', peerKey: copy(reader, SIZES.kemPublicKey), before: reader.u32() }
-}
+const listOf = <Of extends t.Fields>(fields: Of) => t.list(t.record(fields), { count: t.u16 })
+const key = copied(32)
+const seed = copied(SIZES.kemSeed)
+const publicKey = copied(SIZES.kemPublicKey)
+const ciphertext = copied(SIZES.kemCiphertext)
+const headerKeys = t.record({ tags: key, headers: key })
 
-function writeSpeaking(writer: Writer, speaking: Speaking): void {
-  const { key, next, before, headerKeys, introduction, ciphertext, ratchetKey, seed, answer } = speaking
-  writer.bytes(key).u32(next).u32(before)
-  maybe(writer, headerKeys, (both) => writeHeaderKeys(writer, both))
-  maybe(writer, introduction, (one) => writeIntroduction(writer, one))
-  writer.bytes(ciphertext).bytes(ratchetKey).bytes(seed)
-  writeHeaderKeys(writer, answer)
-}
+const PREKEYS: t.Codec<Prekeys> = t.prefixed(
+  VERSION,
+  t.record({
+    signed: listOf({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 }),
+    oneTime: listOf({ id: copied(ID_BYTES), seed, eraseHour: t.u32 }),
+    remembered: listOf({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 }),
+  }),
+)
 
-function readSpeaking(reader: Reader): Speaking {
-  return {
-    kind: 'speaking',
-    key: copy(reader, KEY_BYTES),
-    next: reader.u32(),
-    before: reader.u32(),
-    headerKeys: readMaybe(reader, () => readHeaderKeys(reader)),
-    introduction: readMaybe(reader, () => readIntroduction(reader)),
-    ciphertext: copy(reader, SIZES.kemCiphertext),
-    ratchetKey: copy(reader, SIZES.kemPublicKey),
-    seed: copy(reader, SIZES.kemSeed),
-    answer: readHeaderKeys(reader),
-  }
-}
+const INTRODUCTION = t.record({
+  signedPrekey: publicKey,
+  oneTimeId: copied(ID_BYTES),
+  ciphertext,
+  oneTimeSecret: copied(SIZES.sharedSecret),
+  initialMessage: copied(INTRODUCTION_BYTES),
+  untilMs: t.u48,
+})
 
-function writeHeaderKeys(writer: Writer, { tags, headers }: HeaderKeys): void {
-  writer.bytes(tags).bytes(headers)
-}
+const PHASE = t.union({
+  receiving: { peerKey: publicKey, before: t.u32 },
+  sending: {
+    key,
+    next: t.u32,
+    before: t.u32,
+    headerKeys: maybe(headerKeys),
+    introduction: maybe(INTRODUCTION),
+    ciphertext,
+    ratchetKey: publicKey,
+    seed,
+    answer: headerKeys,
+  },
+})
 
-function readHeaderKeys(reader: Reader): HeaderKeys {
-  return { tags: copy(reader, KEY_BYTES), headers: copy(reader, KEY_BYTES) }
-}
+const SESSIONS = listOf({
+  id: copied(SESSION_ID_BYTES),
+  begun: t.oneOf('there', 'here'),
+  peerCreatedAtMs: t.u48,
+  turn: t.u32,
+  root: key,
+  phase: PHASE,
+  receiving: listOf({
+    turn: t.u32,
+    headerKeys: maybe(headerKeys),
+    key: maybe(key),
+    next: t.u32,
+    skipped: listOf({ number: t.u32, key, untilMs: t.u48 }),
+  }),
+})
 
-function writeIntroduction(writer: Writer, introduction: Introduction): void {
-  const { signedPrekey, oneTimeId, ciphertext, oneTimeSecret, initialMessage, untilMs } = introduction
-  writer.bytes(signedPrekey).bytes(oneTimeId).bytes(ciphertext).bytes(oneTimeSecret)
-  writer.bytes(initialMessage).bytes(u48(untilMs))
-}
+const RECORD: t.Codec<SessionRecord> = t.prefixed(
+  VERSION,
+  t.record({
+    peer: copied(PEER_ID_BYTES),
+    createdAtMs: t.u48,
+    mailbox: maybe(copied(MAILBOX_BYTES)),
+    sessions: SESSIONS,
+  }),
+)
 
-function readIntroduction(reader: Reader): Introduction {
-  return {
-    signedPrekey: copy(reader, SIZES.kemPublicKey),
-    oneTimeId: copy(reader, ID_BYTES),
-    ciphertext: copy(reader, SIZES.kemCiphertext),
-    oneTimeSecret: copy(reader, SIZES.sharedSecret),
-    initialMessage: copy(reader, INTRODUCTION_BYTES),
-    untilMs: readU48(reader),
-  }
-}
-
-function writeChain(writer: Writer, { turn, headerKeys, key, next, skipped }: ReceivingChain): void {
-  writer.u32(turn)
-  maybe(writer, headerKeys, (both) => writeHeaderKeys(writer, both))
-  maybe(writer, key, (bytes) => writer.bytes(bytes))
-  writer.u32(next)
-  list(writer, skipped, (one) => writer.u32(one.number).bytes(one.key).bytes(u48(one.untilMs)))
-}
-
-function readChain(reader: Reader): ReceivingChain {
-  return {
-    turn: reader.u32(),
-    headerKeys: readMaybe(reader, () => readHeaderKeys(reader)),
-    key: readMaybe(reader, () => copy(reader, KEY_BYTES)),
-    next: reader.u32(),
-    skipped: readList(reader, () => ({
-      number: reader.u32(),
-      key: copy(reader, KEY_BYTES),
-      untilMs: readU48(reader),
-    })),
-  }
-}
+export const packPrekeys = (prekeys: Prekeys): Uint8Array => t.encode(PREKEYS, prekeys, 4_096)
+export const unpackPrekeys = (bytes: Uint8Array) => t.tryDecode(PREKEYS, bytes)
+export const packSessionRecord = (record: SessionRecord): Uint8Array => t.encode(RECORD, record, 8_192)
+export const unpackSessionRecord = (bytes: Uint8Array) => t.tryDecode(RECORD, bytes)

@@ -1,10 +1,17 @@
-// The state of one peer, and the encryption of messages to it. Commit the new state before you send the envelope.
+// The session record of one peer, and the encryption of messages to that peer. Commit the updated record
+// before sending an envelope.
 
 import { equalBytes } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
 import { concat, type Suite } from '../../core/crypto/suite.ts'
+import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
 import {
+  ADDRESS,
   type EnvelopeSize,
+  HEADER,
+  HEADER_BYTES,
   hasSlot,
   type MessageKind,
   SALT_BYTES,
@@ -14,39 +21,40 @@ import {
   TAG_BYTES,
   writeOutside,
 } from './envelope.ts'
-import {
-  addressBox,
-  encapsulated,
-  initiateSession,
-  introductionBox,
-  type Sender,
-  writeAddress,
-} from './initial-message.ts'
+import { addressBox, encapsulated, initiateSession, introductionBox, type Sender } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
-import { HOUR_MS, MAILBOX_BYTES, PEER_BYTES, u32, u48 } from './layout.ts'
-import type { Bundle } from './prekey-bundle.ts'
+import { MAILBOX_BYTES } from './layout.ts'
+import type { Bundle } from './prekey-publication.ts'
 import { nextSendingKey, type SendingStep, tagOf } from './ratchet.ts'
-import type { Correspondence, Introduction, Session } from './session.ts'
+import type { Introduction, Session, SessionRecord } from './session.ts'
 
 export type { Sender } from './initial-message.ts'
-export type { Correspondence } from './session.ts'
+export type { SessionRecord } from './session.ts'
 
-/** Creates the state for a new peer, or for one whose state was lost. Its `life` shows the peer which state is newer. */
-export function newCorrespondence(peer: Uint8Array, nowMs: number): Correspondence {
-  if (peer.length !== PEER_BYTES) throw new RangeError(`a peer has ${PEER_BYTES} bytes, not ${peer.length}`)
-  return { peer, life: Math.max(1, Math.floor(nowMs)), mailbox: undefined, sessions: [] }
+/**
+ * Creates the record for a new peer, or for one whose record was lost. Its creation time tells the peer which
+ * of our records is newer.
+ */
+export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord {
+  if (peer.length !== PEER_ID_BYTES)
+    throw new RangeError(`a peer id must have ${PEER_ID_BYTES} bytes, not ${peer.length}`)
+  return { peer, createdAtMs: Math.max(1, Math.floor(nowMs)), mailbox: undefined, sessions: [] }
 }
 
 /**
- * Returns the session to write in. Sessions in which the peer has written come first. Only those with its latest `life` count, because a
- * peer that lost its state has no others. Of these, both sides choose the one with the smallest id. If the peer has not written yet,
- * returns our own session while its introduction is valid. Otherwise returns undefined.
+ * Chooses the session to send on, or returns undefined if a new one is needed.
+ *
+ * Sessions in which the peer has written are preferred. Only those from its latest record count, because a
+ * peer that lost its state no longer has the others. Among these, both sides pick the smallest id. If the
+ * peer has not written yet, we use our own session for as long as its introduction is valid.
  */
-export function sessionToSendOn({ sessions }: Correspondence, nowMs: number): Session | undefined {
-  const life = Math.max(...sessions.map(({ peerLife }) => peerLife))
-  const received = sessions.filter(({ peerLife }) => peerLife > 0 && peerLife === life)
+export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Session | undefined {
+  const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
+  const received = sessions.filter(
+    ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
+  )
   if (received.length > 0) return received.reduce((least, one) => (isLess(one.id, least.id) ? one : least))
-  return sessions.find(({ phase }) => phase.kind === 'speaking' && nowMs < (phase.introduction?.untilMs ?? 0))
+  return sessions.find(({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0))
 }
 
 function isLess(one: Uint8Array, other: Uint8Array): boolean {
@@ -55,18 +63,18 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
 }
 
 /** Returns true if the next `seal` starts a session. */
-export function needsBundle(correspondence: Correspondence, nowMs: number): boolean {
-  return sessionToSendOn(correspondence, nowMs) === undefined
+export function needsBundle(sessionRecord: SessionRecord, nowMs: number): boolean {
+  return sessionToSendOn(sessionRecord, nowMs) === undefined
 }
 
-/** Returns the kind of the next message. `contentMax` has the room for each kind. */
-export function nextKind(correspondence: Correspondence, nowMs: number): MessageKind {
-  const session = sessionToSendOn(correspondence, nowMs)
+/** Returns the kind of the next message, which determines how much content fits (see `contentMax`). */
+export function nextKind(sessionRecord: SessionRecord, nowMs: number): MessageKind {
+  const session = sessionToSendOn(sessionRecord, nowMs)
   return session === undefined || isIntroducing(session) ? 'first' : 'later'
 }
 
 function isIntroducing({ phase }: Session): boolean {
-  return phase.kind === 'speaking' && phase.introduction !== undefined
+  return phase.kind === 'sending' && phase.introduction !== undefined
 }
 
 export interface Sealing {
@@ -77,7 +85,7 @@ export interface Sealing {
 
 export interface Sealed {
   /** Commit it together with the envelope, before the envelope is sent. */
-  readonly correspondence: Correspondence
+  readonly sessionRecord: SessionRecord
   readonly envelope: Uint8Array
 }
 
@@ -85,36 +93,36 @@ export interface Sealed {
 export async function seal(
   suite: Suite,
   me: Sender,
-  correspondence: Correspondence,
+  sessionRecord: SessionRecord,
   content: Uint8Array,
   { nowMs, bundle }: Sealing,
 ): Promise<Sealed> {
   if (me.mailbox.length !== MAILBOX_BYTES) throw new RangeError(`a mailbox has ${MAILBOX_BYTES} bytes`)
-  const kind = nextKind(correspondence, nowMs)
+  const kind = nextKind(sessionRecord, nowMs)
   const size = sizeFor(kind, content.length)
-  const known = sessionToSendOn(correspondence, nowMs)
-  const session = known ?? (await begin(suite, me, correspondence, bundle, nowMs))
+  const known = sessionToSendOn(sessionRecord, nowMs)
+  const session = known ?? (await begin(suite, me, sessionRecord, bundle, nowMs))
   const sent = await nextSendingKey(suite, session)
-  const { introduction } = sent.speaking
+  const { introduction } = sent.sending
   const envelope =
     introduction === undefined
-      ? await sealLater(suite, correspondence.life, sent, content, size)
-      : await sealFirst(suite, correspondence.peer, introduction, sent, content, size)
-  return { correspondence: withSession(correspondence, sent.session, nowMs), envelope }
+      ? await sealLater(suite, sessionRecord.createdAtMs, sent, content, size)
+      : await sealFirst(suite, sessionRecord.peer, introduction, sent, content, size)
+  return { sessionRecord: withSession(sessionRecord, sent.session, nowMs), envelope }
 }
 
 function begin(
   suite: Suite,
   me: Sender,
-  { peer, life }: Correspondence,
+  { peer, createdAtMs }: SessionRecord,
   bundle: Bundle | undefined,
   nowMs: number,
 ): Promise<Session> {
   if (bundle === undefined) throw new TypeError('a first message needs a bundle')
   if (!equalBytes(bundle.owner, peer)) throw new TypeError('the prekey bundle belongs to another peer')
-  if (equalBytes(me.identity.id, peer)) throw new TypeError('mail to oneself needs no envelope')
+  if (equalBytes(me.identity.id, peer)) throw new TypeError('cannot encrypt mail to our own identity')
   if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('the prekey bundle has expired')
-  return initiateSession(suite, me, bundle, life, nowMs)
+  return initiateSession(suite, me, bundle, createdAtMs, nowMs)
 }
 
 async function sealFirst(
@@ -131,7 +139,7 @@ async function sealFirst(
   const { ciphertext: slot, sharedSecret } = await encapsulated(suite, signedPrekey)
   const open = concat([outside, slot])
   const address = await addressBox(suite, sharedSecret, recipient)
-  const addressed = writeAddress({ oneTimeId, ciphertext, session: session.id, number })
+  const addressed = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
   const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
   const psk = oneTimeId.some((byte) => byte !== 0) ? { id: oneTimeId, key: oneTimeSecret } : undefined
   const box = await introductionBox(suite, sharedSecret, recipient, psk)
@@ -141,43 +149,42 @@ async function sealFirst(
 
 async function sealLater(
   suite: Suite,
-  life: number,
-  { speaking, messageKey, number }: SendingStep,
+  createdAtMs: number,
+  { sending, messageKey, number }: SendingStep,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { headerKeys, ciphertext, ratchetKey, before } = speaking
-  if (headerKeys === undefined) throw new TypeError('only a first turn is found by its introduction')
+  const { headerKeys, ciphertext, ratchetKey, before } = sending
+  if (headerKeys === undefined) throw new TypeError('the session has neither header keys nor an introduction')
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
   // All ciphertexts look alike, so the decoy may use any key. Its secret is discarded.
   const decoy = hasSlot(size) ? (await encapsulated(suite, ratchetKey)).ciphertext : new Uint8Array()
   const open = concat([outside, decoy])
-  const header = concat([ciphertext, ratchetKey, u48(life), u32(number), u32(before)])
+  const header = t.encode(HEADER, { ciphertext, ratchetKey, createdAtMs, number, before }, HEADER_BYTES)
   const { key, nonce } = await salted(suite, headerKeys.headers, SEAL_HEADER, salt)
   const withHeader = concat([open, await key.seal(nonce, open, header)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
 }
 
-/** Adds or replaces the session as the last used one, and applies the limits. */
-export function withSession(correspondence: Correspondence, session: Session, nowMs: number): Correspondence {
-  const others = correspondence.sessions.filter(({ id }) => !equalBytes(id, session.id))
+/** Adds or replaces a session, marks it as the most recently used, and applies the limits. */
+export function withSession(sessionRecord: SessionRecord, session: Session, nowMs: number): SessionRecord {
+  const others = sessionRecord.sessions.filter(({ id }) => !equalBytes(id, session.id))
   const sessions = [session, ...others].slice(0, MAIL_SESSIONS_MAX)
-  return forgetOldKeys({ ...correspondence, sessions }, nowMs)
+  return forgetOldKeys({ ...sessionRecord, sessions }, nowMs)
 }
 
 /**
- * Deletes old keys, because a stored key can be stolen. Call this once a day, and commit the result. Returns the same object if no key is
- * old.
+ * Erases expired keys of skipped messages, for forward secrecy. Call this once a day and commit the result.
+ * Returns the same object if nothing has expired.
  */
-export function forgetOldKeys(correspondence: Correspondence, nowMs: number): Correspondence {
-  const all = correspondence.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
+export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): SessionRecord {
+  const all = sessionRecord.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
   const live = all.filter(({ untilMs }) => untilMs > nowMs)
   const tooMany = live.length - MAIL_SKIPPED_MAX
   const isTidy = ({ receiving }: Session) =>
     receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
-  if (live.length === all.length && tooMany <= 0 && correspondence.sessions.every(isTidy))
-    return correspondence
+  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy)) return sessionRecord
   const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
   const kept = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
   const tidied = (session: Session): Session => {
@@ -188,7 +195,7 @@ export function forgetOldKeys(correspondence: Correspondence, nowMs: number): Co
     const receiving = chains.filter((chain, i) => i === 0 || hasKeys(chain)).slice(0, MAIL_CHAINS_MAX)
     return { ...session, receiving }
   }
-  return { ...correspondence, sessions: correspondence.sessions.map(tidied) }
+  return { ...sessionRecord, sessions: sessionRecord.sessions.map(tidied) }
 }
 
 function hasKeys({ skipped }: { readonly skipped: readonly unknown[] }): boolean {

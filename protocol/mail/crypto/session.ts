@@ -6,17 +6,19 @@ export interface HeaderKeys {
   readonly headers: Uint8Array
 }
 
-/** The key of a message that was skipped, because it may arrive late. */
+/** The key of a skipped message, retained in case the message arrives late. */
 export interface Skipped {
   readonly number: number
   readonly key: Uint8Array
   readonly untilMs: number
 }
 
-/** The receiving keys of one turn. A turn is all that the peer sends between two messages of ours. */
+/**
+ * The receiving keys of one turn. A turn is a run of messages that one side sends before it receives a reply.
+ */
 export interface ReceivingChain {
   readonly turn: number
-  /** Undefined for turn 0, whose messages are found by our prekeys. */
+  /** Undefined for turn 0, whose messages are recognised through our prekeys. */
   readonly headerKeys: HeaderKeys | undefined
   /** The key of message number `next`. Undefined after the turn has ended. */
   readonly key: Uint8Array | undefined
@@ -24,10 +26,10 @@ export interface ReceivingChain {
   readonly skipped: readonly Skipped[]
 }
 
-/** Introduces this client to a new peer. Each message repeats it until the peer answers. */
+/** Introduces this client to a new peer. It is included in every message until the peer replies. */
 export interface Introduction {
   readonly signedPrekey: Uint8Array
-  /** All zeros without a one-time prekey. Then the ciphertext and the secret are zeros too. */
+  /** All zeros if no one-time prekey was used, as are the ciphertext and the secret. */
   readonly oneTimeId: Uint8Array
   readonly ciphertext: Uint8Array
   readonly oneTimeSecret: Uint8Array
@@ -37,8 +39,8 @@ export interface Introduction {
 }
 
 /** It is our turn: the last message of the session is ours. */
-export interface Speaking {
-  readonly kind: 'speaking'
+export interface SendingPhase {
+  readonly kind: 'sending'
   /** The key of message number `next` in our turn. */
   readonly key: Uint8Array
   readonly next: number
@@ -47,18 +49,20 @@ export interface Speaking {
   /** Undefined for turn 0, which has an introduction instead. */
   readonly headerKeys: HeaderKeys | undefined
   readonly introduction: Introduction | undefined
-  /** Each message of the turn has these: a secret that is encapsulated to the peer's last key, and our new key. */
+  /**
+   * Included in every message of the turn: a secret encapsulated to the peer's latest key, and our new key.
+   */
   readonly ciphertext: Uint8Array
   readonly ratchetKey: Uint8Array
   /** The seed of our new key. It is deleted when the peer answers. */
   readonly seed: Uint8Array
-  /** Finds the messages of the peer's answer. */
+  /** The keys that identify the messages of the peer's reply. */
   readonly answer: HeaderKeys
 }
 
 /** It is the peer's turn: the last message of the session is the peer's. */
-export interface Listening {
-  readonly kind: 'listening'
+export interface ReceivingPhase {
+  readonly kind: 'receiving'
   /** Our next turn encapsulates its secret to this key. */
   readonly peerKey: Uint8Array
   /** Number of messages in our last turn. */
@@ -68,24 +72,24 @@ export interface Listening {
 export interface Session {
   readonly id: Uint8Array
   readonly begun: 'here' | 'there'
-  /** The peer's `life`, or 0 before it has sent a message in this session. */
-  readonly peerLife: number
+  /** The creation time of the peer's record, or 0 until the peer has sent a message in this session. */
+  readonly peerCreatedAtMs: number
   /** The number of the latest turn, ours or the peer's. */
   readonly turn: number
   readonly root: Uint8Array
-  readonly phase: Speaking | Listening
-  /** The peer's turns, the newest first. Only the newest can be open. */
+  readonly phase: SendingPhase | ReceivingPhase
+  /** The peer's turns, newest first. Only the newest can still be open. */
   readonly receiving: readonly ReceivingChain[]
 }
 
-/** All state that we keep for one peer. */
-export interface Correspondence {
-  /** The 32 bytes of its PeerId. */
+/** Everything that we store for one device of a peer. */
+export interface SessionRecord {
+  /** The 32 bytes of the peer's PeerId. */
   readonly peer: Uint8Array
-  /** When this state was created, in milliseconds by our clock. A client that lost its state has a later one. */
-  readonly life: number
+  /** When this record was created, by our clock. A client that has lost its state creates a later one. */
+  readonly createdAtMs: number
   /** The peer's mailbox, from its latest introduction. */
   readonly mailbox: Uint8Array | undefined
-  /** The last used first. */
+  /** Most recently used first. */
   readonly sessions: readonly Session[]
 }

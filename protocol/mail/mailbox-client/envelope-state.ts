@@ -3,8 +3,21 @@
 // If it is held, it is not handed over twice.
 
 import { toBase64url } from '../../core/base/encoding.ts'
-import { MAILBOX_ACK_IDS_MAX, MAILBOX_ACKED_IDS_KEPT, MAILBOX_HELD_WINDOWS } from '../mailbox/limits.ts'
+import { MAILBOX_ACK_IDS_MAX } from '../mailbox/limits.ts'
 import type { MailboxWindow } from './types.ts'
+
+/**
+ * How many windows of unacknowledged envelopes a client will hold. More than one is needed because after a
+ * reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes
+ * are dropped as `over-window` and requested again later.
+ */
+export const MAILBOX_HELD_WINDOWS = 2
+/**
+ * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket
+ * can lose a window of them and cause redelivery. An envelope whose id has been forgotten is passed to the
+ * host again.
+ */
+export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class EnvelopeStates {
   readonly #window: MailboxWindow
@@ -72,7 +85,7 @@ export class EnvelopeStates {
     this.#acked.delete(key) // Moves the id to the end.
     this.#acked.set(key, own)
     this.#unsentAcks.set(key, own)
-    if (this.#acked.size <= MAILBOX_ACKED_IDS_KEPT) return
+    if (this.#acked.size <= MAILBOX_ACKED_IDS_MAX) return
     const [oldest] = this.#acked.keys() as MapIterator<string> & [string]
     this.#acked.delete(oldest)
     this.#unsentAcks.delete(oldest)

@@ -21,7 +21,7 @@ import type { Frame } from '../../core/wire/frames.ts'
 import { encodeMail, type HelloFrame, type MailFrame, tryDecodeMail } from '../frames.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
-  MAILBOX_MESSAGE_BYTES_MAX,
+  MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_WINDOW_BYTES,
   MAILBOX_WINDOW_BYTES_MAX,
   MAILBOX_WINDOW_ENVELOPES,
@@ -128,7 +128,7 @@ export class MailboxClientMachine implements Machine<MailboxClientInput, Mailbox
 
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
     if (!this.#socket.hears(socket)) return
-    if (bytes.length > MAILBOX_MESSAGE_BYTES_MAX) return this.#drop('too-large')
+    if (bytes.length > MAILBOX_FRAME_BYTES_MAX) return this.#drop('too-large')
     let frames: readonly Uint8Array[]
     try {
       frames = framesOf(bytes)

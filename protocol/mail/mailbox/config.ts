@@ -3,7 +3,6 @@
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
 import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
-import * as limits from './limits.ts'
 import type { SenderKind } from './types.ts'
 
 export interface MailboxRates {
@@ -18,39 +17,52 @@ export interface MailboxConfig {
 }
 
 export const MAILBOX_SETTINGS = {
-  // Strangers can fill a quarter of a mailbox. With the lowest values, this is one envelope of the largest size.
-  MAILBOX_LETTERS_MAX: integer('messages in one mailbox. Above: `over-quota`', {
-    default: limits.MAILBOX_LETTERS_MAX,
-    min: 4,
-    max: 100_000,
-  }),
-  MAILBOX_BYTES_MAX: integer('bytes in one mailbox. Above: `over-quota`', {
-    default: limits.MAILBOX_BYTES_MAX,
-    min: MIB,
-    max: 2 ** 30,
-  }),
-  MAILBOX_CONTACTS_PER_SECOND: integer(
-    'messages per second from contacts to one mailbox, with a burst of ten seconds',
-    { default: limits.MAILBOX_CONTACTS_PER_SECOND, min: 1, max: 1_000_000 },
-  ),
-  MAILBOX_CONTACTS_BYTES_PER_SECOND: integer('the same in bytes, with a burst of eight seconds', {
-    default: limits.MAILBOX_CONTACTS_BYTES_PER_SECOND,
-    min: KIB,
-    max: 2 ** 30,
-  }),
-  MAILBOX_STRANGERS_PER_SECOND: integer(
-    'messages per second from strangers to one mailbox, with a burst of fifty seconds',
+  // Strangers can fill a quarter of a mailbox, so the minimums leave them room for one envelope of the
+  // largest size.
+  MAILBOX_MESSAGES_MAX: integer(
+    'Maximum number of messages in one mailbox. Further messages are refused as `over-quota`',
     {
-      default: limits.MAILBOX_STRANGERS_PER_SECOND,
+      default: 10_000,
+      min: 4,
+      max: 100_000,
+    },
+  ),
+  MAILBOX_BYTES_MAX: integer(
+    'Maximum size of one mailbox in bytes. Further messages are refused as `over-quota`',
+    {
+      default: 64 * MIB,
+      min: MIB,
+      max: 2 ** 30,
+    },
+  ),
+  MAILBOX_CONTACTS_PER_SECOND: integer(
+    'Messages per second that one mailbox accepts from contacts, with a burst of 10 seconds',
+    { default: 100, min: 1, max: 1_000_000 },
+  ),
+  MAILBOX_CONTACTS_BYTES_PER_SECOND: integer(
+    'Bytes per second that one mailbox accepts from contacts, with a burst of 8 seconds',
+    {
+      default: 2 * MIB,
+      min: KIB,
+      max: 2 ** 30,
+    },
+  ),
+  MAILBOX_STRANGERS_PER_SECOND: integer(
+    'Messages per second that one mailbox accepts from strangers, with a burst of 50 seconds',
+    {
+      default: 1,
       min: 1,
       max: 1_000_000,
     },
   ),
-  MAILBOX_STRANGERS_BYTES_PER_SECOND: integer('the same in bytes, with a burst of 32 seconds', {
-    default: limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
-    min: KIB,
-    max: 2 ** 30,
-  }),
+  MAILBOX_STRANGERS_BYTES_PER_SECOND: integer(
+    'Bytes per second that one mailbox accepts from strangers, with a burst of 32 seconds',
+    {
+      default: 64 * KIB,
+      min: KIB,
+      max: 2 ** 30,
+    },
+  ),
 }
 
 export type MailboxSettings = Given<typeof MAILBOX_SETTINGS>
@@ -58,41 +70,24 @@ export type MailboxSettings = Given<typeof MAILBOX_SETTINGS>
 /** Throws RangeError naming the setting that is invalid. */
 export function mailboxConfig(given: MailboxSettings): MailboxConfig {
   const settings = readSettings(MAILBOX_SETTINGS, given)
-  /** The burst grows with the rate. */
-  const rate = (perSecond: number, burst: number, otherwise: number): Rate => ({
+  const rate = (perSecond: number, burstSeconds: number): Rate => ({
     perSecond,
-    burst: perSecond * (burst / otherwise),
+    burst: perSecond * burstSeconds,
   })
   return {
-    envelopesMax: settings.MAILBOX_LETTERS_MAX,
+    envelopesMax: settings.MAILBOX_MESSAGES_MAX,
     bytesMax: settings.MAILBOX_BYTES_MAX,
     rates: {
+      // The bursts allow for a busy conversation, or for an outbox that filled up during an outage.
       contact: {
-        envelopes: rate(
-          settings.MAILBOX_CONTACTS_PER_SECOND,
-          limits.MAILBOX_CONTACTS_BURST,
-          limits.MAILBOX_CONTACTS_PER_SECOND,
-        ),
-        bytes: rate(
-          settings.MAILBOX_CONTACTS_BYTES_PER_SECOND,
-          limits.MAILBOX_CONTACTS_BYTES_BURST,
-          limits.MAILBOX_CONTACTS_BYTES_PER_SECOND,
-        ),
+        envelopes: rate(settings.MAILBOX_CONTACTS_PER_SECOND, 10),
+        bytes: rate(settings.MAILBOX_CONTACTS_BYTES_PER_SECOND, 8),
       },
+      // A proof of work takes about a second, so an honest stranger is not slowed down by the default rate.
       stranger: {
-        envelopes: rate(
-          settings.MAILBOX_STRANGERS_PER_SECOND,
-          limits.MAILBOX_STRANGERS_BURST,
-          limits.MAILBOX_STRANGERS_PER_SECOND,
-        ),
-        bytes: rate(
-          settings.MAILBOX_STRANGERS_BYTES_PER_SECOND,
-          limits.MAILBOX_STRANGERS_BYTES_BURST,
-          limits.MAILBOX_STRANGERS_BYTES_PER_SECOND,
-        ),
+        envelopes: rate(settings.MAILBOX_STRANGERS_PER_SECOND, 50),
+        bytes: rate(settings.MAILBOX_STRANGERS_BYTES_PER_SECOND, 32),
       },
     },
   }
 }
-
-export const DEFAULT_MAILBOX_CONFIG: MailboxConfig = mailboxConfig({})

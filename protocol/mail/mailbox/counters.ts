@@ -1,15 +1,20 @@
-// Counts the events in a mailbox since it was opened, for operators. The counts need no row of their own: the store writes them when it
-// deletes envelopes (types.ts). `accepted` is computed from the deleted and the stored envelopes. If the object stops, it loses the
-// deliveries, repeated puts and refusals since the last deletion.
+// Counts a mailbox's events since it was opened, for operators.
+//
+// To avoid extra row writes, the counters are only saved when envelopes are deleted, and `accepted` is
+// recomputed from the deleted and stored envelopes. A restart therefore loses the deliveries, repeated puts
+// and refusals since the last deletion.
 
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
-import { MAIL_REFUSAL, type MailRefusal } from '../frame-types.ts'
+import { MAIL_REFUSALS, type MailRefusal } from '../frames.ts'
 
 export type ByPriority = Readonly<Record<Priority, number>>
 type ByRefusal = Readonly<Record<MailRefusal, number>>
 
-/** Events of an envelope, in their order. `delivered`: pushed or read on a page, counted once until the object restarts. */
+/**
+ * The stages of an envelope's life. `delivered` means pushed or returned in a page, and is counted once per
+ * envelope until the object restarts.
+ */
 const ENVELOPE_EVENTS = ['accepted', 'delivered', 'acknowledged', 'expired'] as const
 export type EnvelopeEvent = (typeof ENVELOPE_EVENTS)[number]
 
@@ -22,8 +27,7 @@ export type MailCounts = Readonly<Record<EnvelopeEvent, ByPriority>> & {
 const byPriority = () => ({ critical: 0, high: 0, normal: 0, low: 0 })
 
 function noCounts() {
-  const refused: Partial<Record<MailRefusal, number>> = {}
-  for (const reason in MAIL_REFUSAL) refused[reason as MailRefusal] = 0
+  const refused = Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, 0]))
   return {
     accepted: byPriority(),
     delivered: byPriority(),
@@ -36,7 +40,10 @@ function noCounts() {
 
 export const NO_MAIL_COUNTS: MailCounts = noCounts()
 
-/** Returns what a mailbox reports to the metrics service. Routes show only the sum of all mailboxes, which reveals nothing about an owner. */
+/**
+ * Returns the gauges that a mailbox reports to the metrics service. Routes only expose the sum over all
+ * mailboxes, which reveals nothing about an owner.
+ */
 export function mailboxGauges(
   counts: MailCounts,
   {
@@ -59,12 +66,12 @@ export class MailCounters {
   #counts: ReturnType<typeof noCounts>
   #events = 0
 
-  /** `before`: the stored counts, if there are any. `there`: all stored envelopes. */
-  constructor(before: MailCounts | undefined, there: Iterable<Counted>) {
-    this.#counts = copyOf(before ?? NO_MAIL_COUNTS)
+  /** Takes the counters saved at the last deletion, if any, and all envelopes that are still stored. */
+  constructor(saved: MailCounts | undefined, stored: Iterable<Counted>) {
+    this.#counts = copyOf(saved ?? NO_MAIL_COUNTS)
     const { accepted, acknowledged, expired } = this.#counts
     for (const priority of PRIORITIES) accepted[priority] = acknowledged[priority] + expired[priority]
-    for (const { priority } of there) accepted[priority]++
+    for (const { priority } of stored) accepted[priority]++
   }
 
   /** Envelopes that were stored or deleted since the object started. The host compares it to detect changes. */
@@ -76,7 +83,7 @@ export class MailCounters {
     return copyOf(this.#counts)
   }
 
-  /** Returns the counts after an event of these envelopes, without changing anything. */
+  /** Returns what the counters would be after this event happened to these envelopes. */
   after(event: EnvelopeEvent, envelopes: readonly Counted[]): MailCounts {
     const counts = copyOf(this.#counts)
     for (const { priority } of envelopes) counts[event][priority]++
@@ -92,7 +99,7 @@ export class MailCounters {
     this.#counts.known++
   }
 
-  /** Also counts puts with invalid proofs, which the machine never gets. */
+  /** The host also calls this for puts with invalid proofs, which never reach the machine. */
   noteRefused(reason: MailRefusal): void {
     this.#counts.refused[reason]++
   }

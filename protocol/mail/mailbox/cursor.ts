@@ -1,117 +1,121 @@
-// The reading position in a mailbox: the last envelope that was read of each priority, and which priority is next. The object saves it for
-// the owner's socket. Clients that read pages get it as a cursor. A cursor also has the incarnation that it was made in.
+// A read position in a mailbox: the last envelope read at each priority, and the scheduler state that decides
+// which priority is next. The object saves it with the owner's socket. Clients receive it as a cursor, which
+// adds the object's incarnation.
 //
-//   cursor    incarnation 6 ‖ reading 28        reading   4 × (seq 6 ‖ owed 1), most urgent priority first
+//   cursor     incarnation 6 ‖ position 28
+//   position   4 × (seq 6 ‖ owed 1), most urgent priority first
 //
-// `owed` is part of the position to prevent starvation. Without it, a client that reads one
+// The scheduler state (`owed`) is included to prevent starvation. Without it, a client that reads one
 // envelope at a time would always get the critical ones first.
 
 import { Reader, Writer } from '../../core/base/bytes.ts'
+import { u48 } from '../../core/base/codec.ts'
 import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { CURSOR_BYTES } from '../frames.ts'
 
 const INCARNATION_BYTES = 6
-export const READING_BYTES = CURSOR_BYTES - INCARNATION_BYTES
-/** Sequence numbers and incarnations are integers below this. It is enough for an envelope per microsecond for nine years. */
+export const POSITION_BYTES = CURSOR_BYTES - INCARNATION_BYTES
+/**
+ * Upper bound for sequence numbers and incarnations. It allows one envelope per microsecond for nine years.
+ */
 export const SEQ_LIMIT = 2 ** 48
 
-interface Line {
+interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
-  /** How much more this priority has cost than the cheapest one, from 0 to its `COST`. */
+  /**
+   * How far this priority is ahead of the least served one, from 0 to its `COST`. The lowest value goes next.
+   */
   owed: number
 }
 
-export class Reading {
-  readonly #lines: Readonly<Record<Priority, Line>>
+export class ReadPosition {
+  readonly #queues: Readonly<Record<Priority, QueuePosition>>
 
-  private constructor(lines: Readonly<Record<Priority, Line>>) {
-    this.#lines = lines
+  private constructor(queues: Readonly<Record<Priority, QueuePosition>>) {
+    this.#queues = queues
   }
 
-  static fromStart(): Reading {
-    const line = (): Line => ({ seq: 0, owed: 0 })
-    return new Reading({ critical: line(), high: line(), normal: line(), low: line() })
+  static fromStart(): ReadPosition {
+    const queue = (): QueuePosition => ({ seq: 0, owed: 0 })
+    return new ReadPosition({ critical: queue(), high: queue(), normal: queue(), low: queue() })
   }
 
   seq(priority: Priority): number {
-    return this.#lines[priority].seq
+    return this.#queues[priority].seq
   }
 
   has({ priority, seq }: { readonly priority: Priority; readonly seq: number }): boolean {
-    return seq <= this.#lines[priority].seq
+    return seq <= this.#queues[priority].seq
   }
 
-  /** Returns the first unread envelope of the priority with the lowest cost. Returns undefined if all are read. */
+  /** Returns the next envelope to deliver, or undefined if all have been read. */
   next<T>(first: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
-    let least = Number.POSITIVE_INFINITY
+    let lowest = Number.POSITIVE_INFINITY
     for (const priority of PRIORITIES) {
-      const { seq, owed } = this.#lines[priority]
-      if (owed >= least) continue
+      const { seq, owed } = this.#queues[priority]
+      if (owed >= lowest) continue
       const found = first(priority, seq)
-      if (found !== undefined) [next, least] = [found, owed]
+      if (found !== undefined) [next, lowest] = [found, owed]
     }
     return next
   }
 
-  /** Marks the envelope that `next` returned as read. A priority that had no envelopes gets no advantage later. */
+  /**
+   * Advances past the envelope that `next` returned. A priority does not build up credit while it has no
+   * envelopes.
+   */
   read({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
-    const level = this.#lines[priority].owed
-    for (const each of PRIORITIES) this.#lines[each].owed = Math.max(0, this.#lines[each].owed - level)
-    this.#lines[priority].owed += COST[priority]
-    this.#lines[priority].seq = seq
+    const level = this.#queues[priority].owed
+    for (const each of PRIORITIES) this.#queues[each].owed = Math.max(0, this.#queues[each].owed - level)
+    this.#queues[priority].owed += COST[priority]
+    this.#queues[priority].seq = seq
   }
 
   /** Moves the position of a priority back to `toSeq`, if it is higher. */
   stepBack(priority: Priority, toSeq: number): void {
-    const line = this.#lines[priority]
-    line.seq = Math.min(line.seq, toSeq)
+    const queue = this.#queues[priority]
+    queue.seq = Math.min(queue.seq, toSeq)
   }
 
   write(to: Writer): void {
     for (const priority of PRIORITIES) {
-      const { seq, owed } = this.#lines[priority]
-      writeU48(seq, to).u8(owed)
+      const { seq, owed } = this.#queues[priority]
+      u48.write(seq, to)
+      to.u8(owed)
     }
   }
 
-  static from(reader: Reader): Reading | undefined {
-    if (reader.remaining < READING_BYTES) return undefined
-    const reading = Reading.fromStart()
+  static from(reader: Reader): ReadPosition | undefined {
+    if (reader.remaining < POSITION_BYTES) return undefined
+    const position = ReadPosition.fromStart()
     for (const priority of PRIORITIES) {
-      const line = reading.#lines[priority]
-      line.seq = readU48(reader)
-      line.owed = reader.u8()
-      if (line.owed > COST[priority]) return undefined
+      const queue = position.#queues[priority]
+      queue.seq = u48.read(reader)
+      queue.owed = reader.u8()
+      if (queue.owed > COST[priority]) return undefined
     }
-    return reading
+    return position
   }
 }
 
 export interface Cursor {
   readonly incarnation: number
-  readonly reading: Reading
+  readonly position: ReadPosition
 }
 
-export function encodeCursor({ incarnation, reading }: Cursor): Uint8Array<ArrayBuffer> {
-  const to = writeU48(incarnation, new Writer(CURSOR_BYTES))
-  reading.write(to)
+export function encodeCursor({ incarnation, position }: Cursor): Uint8Array<ArrayBuffer> {
+  const to = new Writer(CURSOR_BYTES)
+  u48.write(incarnation, to)
+  position.write(to)
   return to.done()
 }
 
 export function decodeCursor(bytes: Uint8Array): Cursor | undefined {
   if (bytes.length !== CURSOR_BYTES) return undefined
   const reader = new Reader(bytes)
-  const incarnation = readU48(reader)
-  const reading = Reading.from(reader)
-  return reading && { incarnation, reading }
-}
-
-function writeU48(value: number, to: Writer): Writer {
-  return to.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32)
-}
-
-function readU48(from: Reader): number {
-  return from.u16() * 2 ** 32 + from.u32()
+  const incarnation = u48.read(reader)
+  const position = ReadPosition.from(reader)
+  return position && { incarnation, position }
 }

@@ -1,66 +1,65 @@
-// The index of a mailbox in memory: the metadata of its envelopes by id, and by priority in order
-// of `seq`. The envelopes are in the store. The metadata of 10,000 envelopes takes 2 MB.
+// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only metadata,
+// which takes 2 MB for 10,000 envelopes.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
-import { Usage } from './quota.ts'
+import { Usage } from './put-limits.ts'
 import type { EnvelopeHead } from './types.ts'
 
 export class EnvelopeIndex {
   readonly usage = new Usage()
   readonly #byId = new Map<string, EnvelopeHead>()
-  readonly #lines: Readonly<Record<Priority, EnvelopeHead[]>> = {
+  readonly #queues: Readonly<Record<Priority, EnvelopeHead[]>> = {
     critical: [],
     high: [],
     normal: [],
     low: [],
   }
-  /** Undefined if it must be computed again. */
-  #earliestEndMs: number | undefined = Number.POSITIVE_INFINITY
+  /** Cached. Undefined when it has to be recomputed. */
+  #nextExpiryMs: number | undefined = Number.POSITIVE_INFINITY
 
-  /** Its `seq` must be higher than that of every envelope in the index. */
+  /** The envelope's `seq` must be higher than any other in the index. */
   add(head: EnvelopeHead): void {
     this.#byId.set(keyOf(head.id), head)
-    this.#lines[head.priority].push(head)
+    this.#queues[head.priority].push(head)
     this.usage.add(head)
-    if (this.#earliestEndMs !== undefined)
-      this.#earliestEndMs = Math.min(this.#earliestEndMs, head.expiresAtMs)
+    if (this.#nextExpiryMs !== undefined) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
   }
 
   remove(head: EnvelopeHead): void {
     this.#byId.delete(keyOf(head.id))
-    const line = this.#lines[head.priority]
-    line.splice(placeAfter(line, head.seq - 1), 1)
+    const queue = this.#queues[head.priority]
+    queue.splice(indexAfter(queue, head.seq - 1), 1)
     this.usage.remove(head)
-    if (head.expiresAtMs === this.#earliestEndMs) this.#earliestEndMs = undefined
+    if (head.expiresAtMs === this.#nextExpiryMs) this.#nextExpiryMs = undefined
   }
 
   get(id: Uint8Array): EnvelopeHead | undefined {
     return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(keyOf(id)) : undefined
   }
 
-  /** Finds an envelope by its `keyOf`. */
+  /** Looks up an envelope by the key that `keyOf` returns. */
   of(key: string): EnvelopeHead | undefined {
     return this.#byId.get(key)
   }
 
   /** Returns the first envelope of a priority with a `seq` above `afterSeq`. */
   first(priority: Priority, afterSeq: number): EnvelopeHead | undefined {
-    const line = this.#lines[priority]
-    return line[placeAfter(line, afterSeq)]
+    const queue = this.#queues[priority]
+    return queue[indexAfter(queue, afterSeq)]
   }
 
   /** When the next envelope expires. Infinity if the index is empty. */
-  get earliestEndMs(): number {
-    if (this.#earliestEndMs === undefined) {
-      this.#earliestEndMs = Number.POSITIVE_INFINITY
-      for (const { expiresAtMs } of this) this.#earliestEndMs = Math.min(this.#earliestEndMs, expiresAtMs)
+  get nextExpiryMs(): number {
+    if (this.#nextExpiryMs === undefined) {
+      this.#nextExpiryMs = Number.POSITIVE_INFINITY
+      for (const { expiresAtMs } of this) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, expiresAtMs)
     }
-    return this.#earliestEndMs
+    return this.#nextExpiryMs
   }
 
-  endedBy(nowMs: number): readonly EnvelopeHead[] {
-    return this.earliestEndMs > nowMs ? [] : [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
+  expiredBy(nowMs: number): readonly EnvelopeHead[] {
+    return this.nextExpiryMs > nowMs ? [] : [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
   }
 
   [Symbol.iterator](): Iterator<EnvelopeHead> {
@@ -68,17 +67,17 @@ export class EnvelopeIndex {
   }
 }
 
-/** Converts an id to a key for maps, one character per byte. */
+/** Converts an id to a Map key, with one character per byte. */
 export function keyOf(id: Uint8Array): string {
   return String.fromCharCode(...id)
 }
 
 /** Returns the position of the first envelope with a higher `seq`. */
-function placeAfter(line: readonly EnvelopeHead[], seq: number): number {
-  let [low, high] = [0, line.length]
+function indexAfter(queue: readonly EnvelopeHead[], seq: number): number {
+  let [low, high] = [0, queue.length]
   while (low < high) {
     const middle = (low + high) >>> 1
-    if ((line[middle] as EnvelopeHead).seq <= seq) low = middle + 1
+    if ((queue[middle] as EnvelopeHead).seq <= seq) low = middle + 1
     else high = middle
   }
   return low

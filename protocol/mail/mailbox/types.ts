@@ -1,15 +1,18 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
-import type { MailRefusal } from '../frame-types.ts'
+import type { MailRefusal } from '../frames.ts'
 import type { MailCounts } from './counters.ts'
 
-/** A contact has an access key of the owner. A stranger has no key, and needs proof of work. */
+/** A contact has one of the owner's access keys. A stranger has none, and must provide a proof of work. */
 export type SenderKind = 'contact' | 'stranger'
 
 /** The metadata of a stored envelope. The machine keeps it in memory. */
 export interface EnvelopeHead {
-  /** The sequence number, higher than that of every stored envelope. Numbers of deleted envelopes may be used again. */
+  /**
+   * The sequence number, which is higher than that of every envelope already stored. Numbers of deleted
+   * envelopes may be reused after a restart.
+   */
   readonly seq: number
   /** SHA-256(envelope)[0..16). */
   readonly id: Uint8Array
@@ -28,13 +31,14 @@ export interface StoredEnvelope extends EnvelopeHead {
 }
 
 /**
- * Stores envelopes: in SQLite at the edge, in memory in tests. The methods are synchronous, so no other code runs in between. Each call
- * succeeds completely, or throws and changes nothing. All implementations pass test/mail/mailbox/store-compliance.ts.
+ * Stores envelopes, in SQLite at the edge and in memory in tests. Every method is synchronous and atomic: it
+ * either succeeds completely, or throws and changes nothing. Implementations must pass
+ * test/mail/mailbox/store-compliance.ts.
  */
 export interface EnvelopeStore {
   /** Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, in its constructor. */
   heads(): Iterable<EnvelopeHead>
-  insert(envelopes: readonly StoredEnvelope[]): void
+  insert(envelope: StoredEnvelope): void
   /** Deletes envelopes, and replaces the stored counts. */
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void
   /** Returns the stored counts, or undefined before the first deletion. */
@@ -42,7 +46,10 @@ export interface EnvelopeStore {
   envelope(head: EnvelopeHead): Uint8Array | undefined
 }
 
-/** Stores the access rules and the prekeys of an owner. Each call succeeds completely, or throws and changes nothing. */
+/**
+ * Stores an owner's access rules and prekeys. Every method either succeeds completely, or throws and changes
+ * nothing.
+ */
 export interface OwnerStore {
   /** True if the owner has ever opened the mailbox. Reading this writes nothing. */
   readonly opened: boolean
@@ -54,17 +61,15 @@ export interface OwnerStore {
   /** Replaces the signed part. Keeps the one-time prekeys of the previous publication, and deletes older ones. */
   publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void
   /**
-   * Deletes the oldest one-time prekey and returns it, with the signed part of its publication. So each is given out once. Returns
-   * undefined if all are used up.
+   * Removes the oldest one-time prekey and returns it with the signed part of its publication. Returns
+   * undefined if none are left.
    */
   drawOneTime(): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined
   readonly oneTimeLeft: number
 }
 
-export const ACCESS_KEY_BYTES = 32
-
 export interface AccessRules {
-  /** Each has `ACCESS_KEY_BYTES` bytes. */
+  /** Each key is `ACCESS_KEY_BYTES` long. */
   readonly keys: readonly Uint8Array[]
   readonly strangers: boolean
 }
@@ -75,9 +80,8 @@ export interface OneTimePrekey {
   readonly bytes: Uint8Array
 }
 
-/** An envelope to store. Its proof is valid. `Origin` says where the host sends the answer. */
-export interface Put<Origin> {
-  readonly origin: Origin
+/** An envelope to store, whose proof has been verified. */
+export interface Put {
   readonly id: Uint8Array
   readonly sender: SenderKind
   readonly source?: number | undefined
@@ -90,32 +94,35 @@ export type PutOutcome =
   | { readonly ok: true; readonly known: boolean; readonly expiresAtMs: number }
   | { readonly ok: false; readonly reason: MailRefusal; readonly retryAfterMs: number }
 
-/** The limit for envelopes in flight to the owner: pushed, but not acknowledged. */
+/** Limits the envelopes that have been pushed to the owner but not yet acknowledged. */
 export interface Window {
   readonly envelopes: number
   readonly bytes: number
 }
 
-export type MailboxInput<Origin> =
-  /** Puts that arrived together. Their envelopes are stored in one transaction. */
-  | { readonly kind: 'puts'; readonly puts: readonly Put<Origin>[] }
-  /** The owner connected. This ends an earlier connection of the owner. */
+export type MailboxInput =
+  | { readonly kind: 'put'; readonly put: Put }
+  /** The owner has connected. This replaces any earlier connection. */
   | { readonly kind: 'hello'; readonly window: Window; readonly cursor: Uint8Array | undefined }
-  /** The object woke up, and the owner's socket is still open. `state` is from the last `remember`. */
+  /**
+   * The object woke from hibernation with the owner's socket still open. `state` comes from the last `save`
+   * effect.
+   */
   | { readonly kind: 'resumed'; readonly state: Uint8Array }
   | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
-  | { readonly kind: 'ownerGone' }
+  | { readonly kind: 'ownerLeft' }
   | { readonly kind: 'wake' }
 
-export type MailboxEffect<Origin> =
-  | { readonly kind: 'answer'; readonly to: Origin; readonly outcome: PutOutcome }
-  /** Number of envelopes that `ack` deleted. Missing if the store failed. */
-  | { readonly kind: 'taken'; readonly envelopes: number }
+export type MailboxEffect =
+  /** The result of a `put` input. */
+  | { readonly kind: 'outcome'; readonly outcome: PutOutcome }
+  /** How many envelopes an `ack` deleted. Not emitted if the store failed. */
+  | { readonly kind: 'deleted'; readonly envelopes: number }
   /** Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to continue here. */
   | { readonly kind: 'push'; readonly stored: StoredEnvelope; readonly cursor: Uint8Array }
-  /** Save the state with the owner's socket, for `resumed`. It has less than 100 bytes. */
-  | { readonly kind: 'remember'; readonly state: Uint8Array }
-  /** Log an error of the store. The machine has already handled it. */
+  /** Save the state with the owner's socket, for the `resumed` input. It is smaller than 100 bytes. */
+  | { readonly kind: 'save'; readonly state: Uint8Array }
+  /** Report a storage error. The machine has already handled it. */
   | { readonly kind: 'storeFailed'; readonly doing: 'insert' | 'remove' | 'read'; readonly error: unknown }
 
 export interface Page {
@@ -125,15 +132,15 @@ export interface Page {
 }
 
 export interface PrekeyDraw {
-  /** As in `EnvelopeHead`. */
+  /** The hash of the sender's network address, as in `EnvelopeHead`. */
   readonly source: number | undefined
-  /** The challenge for which the request has a valid proof of work. */
+  /** The challenge for which the request has a valid proof of work, if any. */
   readonly challenge: string | undefined
 }
 
 export interface PrekeyDrawResult {
   readonly head?: Uint8Array | undefined
   readonly oneTime?: Uint8Array | undefined
-  /** A request with a new proof of work may get a one-time prekey. */
+  /** True if repeating the request with a proof of work may yield a one-time prekey. */
   readonly proofOfWorkNeeded?: boolean
 }

@@ -2,7 +2,7 @@
 
 import * as Y from 'yjs'
 import type { Storage } from '../../../client/core/identity/storage.ts'
-import type { KeptSocket, SocketListener } from '../../../client/documents/log-sync.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
@@ -57,7 +57,7 @@ export class SimulatedDevice {
         setAlarm: (atMs: number, ring: () => void) => world.at(atMs, () => tab.isAlive && ring()),
       },
       random: () => random.unit(),
-      makeRoom: async () => false,
+      freeStorage: async () => false,
       connect: (listener: SocketListener) => {
         const socket = this.connect(tab, listener)
         tab.onKill.push(socket.close)
@@ -86,7 +86,7 @@ export class SimulatedDevice {
     }
   }
 
-  protected connect(_tab: SimulatedTab, listener: SocketListener): KeptSocket {
+  protected connect(_tab: SimulatedTab, listener: SocketListener): LogSocket {
     return this.#setting.edge.connect(this.name, listener)
   }
 

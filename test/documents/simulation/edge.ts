@@ -1,6 +1,6 @@
 // The edge of a simulated document: the real log server, on storage and sockets that can fail and lie.
 
-import type { KeptSocket, SocketListener } from '../../../client/documents/log-sync.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import { type LogClient, LogServer } from '../../../durable-objects/documents/log-server.ts'
 import type { Rows } from '../../../durable-objects/documents/log-store.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -85,7 +85,7 @@ export class SimulatedEdge {
     this.server = this.#load()
   }
 
-  connect(device: string, listener: SocketListener): KeptSocket {
+  connect(device: string, listener: SocketListener): LogSocket {
     let socket: { send(frame: Uint8Array): void; cut(): void } | undefined
     let isClosed = false
     const lost = () => {

@@ -1,8 +1,8 @@
 // A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and appends garbage or an edit that breaks Yjs.
 
 import * as Y from 'yjs'
-import { LogConnection } from '../../../client/documents/log-connection.ts'
-import type { KeptSocket, SocketListener } from '../../../client/documents/log-sync.ts'
+import { LogConnection } from '../../../client/documents/log-content.ts'
+import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import { blobBody, type LogEntry, ZERO_HASH } from '../../../protocol/documents/entry.ts'
@@ -61,7 +61,7 @@ export class HostileDevice extends SimulatedDevice {
     })
   }
 
-  protected override connect(tab: SimulatedTab, listener: SocketListener): KeptSocket {
+  protected override connect(tab: SimulatedTab, listener: SocketListener): LogSocket {
     return super.connect(tab, {
       connecting: listener.connecting,
       lost: (refusal) => {

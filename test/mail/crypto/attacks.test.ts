@@ -6,7 +6,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
-import { unpackCorrespondence } from '../../../protocol/mail/crypto/serialization.ts'
+import { unpackSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/handshake/peer-pair.ts'
 import { acquainted, Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
@@ -170,8 +170,8 @@ describe('forged envelope', () => {
   it('forged envelope: costs at most an HMAC for each expected turn and a decapsulation for each signed prekey', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let week = 1; week < 7; week++) await bob.publishes(0, NOW + week * 7 * DAY)
-    const [correspondence] = bob.book
-    bob.book = Array.from({ length: 100 }, () => correspondence!)
+    const [sessionRecord] = bob.book
+    bob.book = Array.from({ length: 100 }, () => sessionRecord!)
     const done = { hmac: 0, decapsulate: 0, opened: 0, verify: 0 }
     const count = <T>(what: keyof typeof done, by: number, result: T): T => {
       done[what] += by
@@ -196,7 +196,7 @@ describe('forged envelope', () => {
       },
       signatures: { ...signatures, verify: (...all) => count('verify', 1, signatures.verify(...all)) },
     }
-    const me = { id: bob.id, prekeys: bob.prekeys, correspondences: bob.book }
+    const me = { id: bob.id, prekeys: bob.prekeys, sessionRecords: bob.book }
     const forged = (size: number) => new Uint8Array(size).fill(9).fill(1, 0, 1)
     await openEnvelope(counting, me, forged(4 * KIB), NOW)
     expect(done).toEqual({ hmac: 100, decapsulate: 0, opened: 0, verify: 0 })
@@ -227,7 +227,7 @@ describe('envelope of any bytes', () => {
     await fc.assert(
       fc.asyncProperty(any, async (bytes) => {
         expect((await bob.opens(bytes)).kind).toBe('drop')
-        expect(unpackCorrespondence(bytes)).toBeUndefined()
+        expect(unpackSessionRecord(bytes)).toBeUndefined()
       }),
       { numRuns: 200 },
     )

@@ -5,8 +5,12 @@ import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { type Opened, openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
-import { type Bundle, readBundle } from '../../../protocol/mail/crypto/prekey-bundle.ts'
-import { joinBundle, splitPublication } from '../../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  type Bundle,
+  joinBundle,
+  readBundle,
+  splitPublication,
+} from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
   makePrekeys,
   NO_PREKEYS,
@@ -14,15 +18,15 @@ import {
   type Published,
 } from '../../../protocol/mail/crypto/prekeys.ts'
 import {
-  packCorrespondence,
   packPrekeys,
-  unpackCorrespondence,
+  packSessionRecord,
   unpackPrekeys,
+  unpackSessionRecord,
 } from '../../../protocol/mail/crypto/serialization.ts'
 import {
-  type Correspondence,
   needsBundle,
-  newCorrespondence,
+  newSessionRecord,
+  type SessionRecord,
   seal,
 } from '../../../protocol/mail/crypto/session-record.ts'
 
@@ -46,7 +50,7 @@ export class Correspondent {
   readonly identity: Identity
   readonly mailbox: Uint8Array
   prekeys: Prekeys = NO_PREKEYS
-  book: readonly Correspondence[] = []
+  book: readonly SessionRecord[] = []
   /** The prekeys that the edge has of this peer. */
   head = new Uint8Array()
   oneTime: Uint8Array[] = []
@@ -85,7 +89,7 @@ export class Correspondent {
     return joinBundle(this.head, oneTime ? this.oneTime.shift() : undefined)
   }
 
-  with(peer: Correspondent): Correspondence | undefined {
+  with(peer: Correspondent): SessionRecord | undefined {
     return this.book.find((one) => equalBytes(one.peer, peer.id))
   }
 
@@ -98,23 +102,23 @@ export class Correspondent {
 
   async writes(to: Correspondent, text: string | Uint8Array, how: Writing = {}): Promise<Uint8Array> {
     const { nowMs = NOW, oneTime = true } = how
-    const correspondence = this.with(to) ?? newCorrespondence(to.id, nowMs)
-    const bundle = needsBundle(correspondence, nowMs) ? await this.draws(to, oneTime, nowMs) : undefined
+    const sessionRecord = this.with(to) ?? newSessionRecord(to.id, nowMs)
+    const bundle = needsBundle(sessionRecord, nowMs) ? await this.draws(to, oneTime, nowMs) : undefined
     const content = typeof text === 'string' ? utf8(text) : text
-    const sealed = await seal(this.suite, this, correspondence, content, { nowMs, bundle })
-    this.keeps(sealed.correspondence)
+    const sealed = await seal(this.suite, this, sessionRecord, content, { nowMs, bundle })
+    this.keeps(sealed.sessionRecord)
     return sealed.envelope
   }
 
-  keeps(correspondence: Correspondence): void {
-    const others = this.book.filter(({ peer }) => !equalBytes(peer, correspondence.peer))
-    this.book = [correspondence, ...others]
+  keeps(sessionRecord: SessionRecord): void {
+    const others = this.book.filter(({ peer }) => !equalBytes(peer, sessionRecord.peer))
+    this.book = [sessionRecord, ...others]
   }
 
   /** Decrypts an envelope, and does not change the state. */
   opens(envelope: Uint8Array, nowMs = NOW) {
-    const { id, prekeys, book: correspondences } = this
-    return openEnvelope(this.suite, { id, prekeys, correspondences }, envelope, nowMs)
+    const { id, prekeys, book: sessionRecords } = this
+    return openEnvelope(this.suite, { id, prekeys, sessionRecords }, envelope, nowMs)
   }
 
   /** Returns the text of a message. If it is dropped, returns the reason in brackets. */
@@ -125,17 +129,17 @@ export class Correspondent {
     return new TextDecoder().decode(opened.content)
   }
 
-  commits({ correspondence, prekeys }: Opened): void {
+  commits({ sessionRecord, prekeys }: Opened): void {
     this.prekeys = prekeys
-    this.keeps(correspondence)
+    this.keeps(sessionRecord)
   }
 
   kept(): Kept {
-    return { prekeys: packPrekeys(this.prekeys), book: this.book.map(packCorrespondence) }
+    return { prekeys: packPrekeys(this.prekeys), book: this.book.map(packSessionRecord) }
   }
 
   restores({ prekeys, book }: Kept): this {
-    const [keys, all] = [unpackPrekeys(prekeys), book.map(unpackCorrespondence)]
+    const [keys, all] = [unpackPrekeys(prekeys), book.map(unpackSessionRecord)]
     if (keys === undefined || !all.every((one) => one !== undefined)) throw new Error('not what was packed')
     this.prekeys = keys
     this.book = all

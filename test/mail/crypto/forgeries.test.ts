@@ -7,8 +7,8 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
-import type { Session, Speaking } from '../../../protocol/mail/crypto/session.ts'
-import { newCorrespondence, seal } from '../../../protocol/mail/crypto/session-record.ts'
+import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
+import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
 import {
   MAIL_REMEMBERED_MAX,
   MAIL_REMEMBERED_OF_PEER_MAX,
@@ -29,11 +29,11 @@ const posing = (mallory: Identity, as: Identity): Identity => ({
 })
 
 /** Changes the state of the cheater's only session, so that it breaks the protocol. */
-function cheats(cheater: Correspondent, change: (speaking: Speaking, session: Session) => object): void {
-  const [correspondence] = cheater.book
-  const session = correspondence!.sessions[0]!
-  const phase = { ...session.phase, ...change(session.phase as Speaking, session) } as Speaking
-  cheater.keeps({ ...correspondence!, sessions: [{ ...session, phase }] })
+function cheats(cheater: Correspondent, change: (sending: SendingPhase, session: Session) => object): void {
+  const [sessionRecord] = cheater.book
+  const session = sessionRecord!.sessions[0]!
+  const phase = { ...session.phase, ...change(session.phase as SendingPhase, session) } as SendingPhase
+  cheater.keeps({ ...sessionRecord!, sessions: [{ ...session, phase }] })
 }
 
 describe('unknown sender', () => {
@@ -42,7 +42,7 @@ describe('unknown sender', () => {
     const mallory = await Correspondent.no(suite, 3)
     const me = { identity: posing(mallory.identity, alice.identity), mailbox: mallory.mailbox }
     const bundle = await mallory.draws(bob)
-    const forged = await seal(suite, me, newCorrespondence(bob.id, NOW), utf8('I am alice'), {
+    const forged = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('I am alice'), {
       nowMs: NOW,
       bundle,
     })
@@ -55,7 +55,7 @@ describe('unknown sender', () => {
     const thief = bob.stolen()
     const me = { identity: posing(thief.identity, alice.identity), mailbox: alice.mailbox }
     const bundle = await alice.draws(bob)
-    const forged = await seal(suite, me, newCorrespondence(bob.id, NOW), utf8('I am alice'), {
+    const forged = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('I am alice'), {
       nowMs: NOW,
       bundle,
     })
@@ -70,7 +70,7 @@ describe('unknown sender', () => {
     const bundle = await mallory.draws(bob, false)
     const { sessions } = alice.with(mallory)!
     const [session] = sessions
-    const phase = session!.phase as Speaking
+    const phase = session!.phase as SendingPhase
     const introduction = {
       ...phase.introduction!,
       signedPrekey: bundle.signedPrekey,
@@ -78,7 +78,7 @@ describe('unknown sender', () => {
       ciphertext: new Uint8Array(1_120),
     }
     const moved = { ...session!, phase: { ...phase, introduction } }
-    const stolen = { ...newCorrespondence(bob.id, NOW), sessions: [moved] }
+    const stolen = { ...newSessionRecord(bob.id, NOW), sessions: [moved] }
     const { envelope } = await seal(suite, mallory, stolen, utf8('I am alice'), { nowMs: NOW })
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
     // Mallory has no signature of Alice over the right transcript.
@@ -89,7 +89,7 @@ describe('unknown sender', () => {
       key: { publicKey: alice.identity.key.publicKey, sign: async () => signature },
     }
     const me = { identity: replaying, mailbox: alice.mailbox }
-    const again = await seal(suite, me, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
+    const again = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
     expect(await bob.reads(again.envelope)).toBe('(signature)')
   })
 
@@ -126,10 +126,10 @@ describe('unknown sender', () => {
   it('unknown sender: a correspondence that begins in the future counts as at most a day ahead', async () => {
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
-    const ahead = newCorrespondence(bob.id, NOW + 2 * DAY)
+    const ahead = newSessionRecord(bob.id, NOW + 2 * DAY)
     const { envelope } = await seal(suite, alice, ahead, utf8('x'), { nowMs: NOW, bundle })
     expect(await bob.opens(envelope, NOW)).toMatchObject({
-      correspondence: { sessions: [{ peerLife: NOW + DAY }] },
+      sessionRecord: { sessions: [{ peerCreatedAtMs: NOW + DAY }] },
     })
   })
 
@@ -137,7 +137,7 @@ describe('unknown sender', () => {
     const { bob } = await pairOf(suite)
     const thief = bob.stolen()
     const bundle = await bob.draws(bob)
-    const to = newCorrespondence(bob.id, NOW)
+    const to = newSessionRecord(bob.id, NOW)
     await expect(seal(suite, thief, to, utf8('x'), { nowMs: NOW, bundle })).rejects.toThrow(TypeError)
     // `seal` refuses that. Another id in the sender's own state avoids its check.
     const lying = { identity: { ...thief.identity, id: new Uint8Array(32) }, mailbox: thief.mailbox }
@@ -150,7 +150,7 @@ describe('unknown sender', () => {
     const carol = await Correspondent.no(suite, 3)
     const [bundle] = [await alice.draws(bob)]
     const write = (from: Correspondent) =>
-      seal(suite, from, newCorrespondence(bob.id, NOW), utf8(''), { nowMs: NOW, bundle })
+      seal(suite, from, newSessionRecord(bob.id, NOW), utf8(''), { nowMs: NOW, bundle })
     expect(await bob.reads((await write(alice)).envelope)).toBe('')
     expect(await bob.reads((await write(carol)).envelope)).toBe('(prekey-used)')
   })
@@ -186,7 +186,7 @@ describe('unknown sender', () => {
     }
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
-    const begun = await seal(none, alice, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
+    const begun = await seal(none, alice, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
     expect(await bob.reads(begun.envelope)).toBe('(not-a-key)')
     const later = await acquainted(suite)
     cheats(later.bob, ({ ratchetKey }) => ({ ratchetKey: ratchetKey.slice().fill(0, 1_184) }))
@@ -233,7 +233,7 @@ describe('correspondent', () => {
   it('correspondent: a clock that is years ahead is trusted for a day only', async () => {
     const { alice, bob } = await pairOf(suite)
     await bob.reads(await alice.writes(bob, 'hello'))
-    bob.keeps({ ...bob.with(alice)!, life: NOW + 1_000 * DAY })
+    bob.keeps({ ...bob.with(alice)!, createdAtMs: NOW + 1_000 * DAY })
     await alice.reads(await bob.writes(alice, 'from the future'))
     bob.loses()
     const nowMs = NOW + DAY + HOUR

@@ -4,8 +4,8 @@
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { contentMax } from '../../../protocol/mail/crypto/envelope.ts'
-import { packCorrespondence, packPrekeys } from '../../../protocol/mail/crypto/serialization.ts'
-import type { Listening, Speaking } from '../../../protocol/mail/crypto/session.ts'
+import { packPrekeys, packSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
+import type { ReceivingPhase, SendingPhase } from '../../../protocol/mail/crypto/session.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { Correspondent } from './correspondents.ts'
@@ -57,7 +57,7 @@ describe('golden bytes', () => {
   })
 
   it('golden bytes: the stored state', () => {
-    const kept = [packPrekeys(bob.prekeys), ...[...alice.book, ...bob.book].map(packCorrespondence)]
+    const kept = [packPrekeys(bob.prekeys), ...[...alice.book, ...bob.book].map(packSessionRecord)]
     expect(kept.map(digest)).toMatchInlineSnapshot(`
       [
         "95 19d79887d5977c3ab54b715c56a1425fc408251b028be744eb3740da5a334b1a 010001416ce19a3007ca9a873ffa5191..ab430007a7680000",
@@ -128,16 +128,16 @@ describe('later message', () => {
     await other.reads(await one.writes(other, 'hello'))
     const [before] = other.with(one)!.sessions
     const [pending] = one.with(other)!.sessions
-    expect((before!.phase as Listening).kind).toBe('listening')
+    expect((before!.phase as ReceivingPhase).kind).toBe('receiving')
     const envelope = await other.writes(one, 'an answer')
     const [salt, tag] = [envelope.subarray(1, 17), envelope.subarray(17, 33)]
     const [tags, headers] = ['tags', 'headers'].map((label) => expand(before!.root, label, [u32(1)]))
     expect(hex(hmac(tags!, salt).subarray(0, 16))).toBe(hex(tag))
     const header = unseal(headers!, 'header', salt, envelope.subarray(0, 33), envelope.subarray(33, 2_399))
     const [ciphertext, ratchetKey] = [header.subarray(0, 1_120), header.subarray(1_120, 2_336)]
-    expect(header.readUIntBE(2_336, 6)).toBe(other.with(one)!.life)
+    expect(header.readUIntBE(2_336, 6)).toBe(other.with(one)!.createdAtMs)
     expect([header.readUInt32BE(2_342), header.readUInt32BE(2_346)]).toEqual([0, 0])
-    const pair = await suite.kem.keyPair((pending!.phase as Speaking).seed)
+    const pair = await suite.kem.keyPair((pending!.phase as SendingPhase).seed)
     const prk = hmac(before!.root, (await pair.decapsulate(ciphertext))!)
     const carried = createHash('sha256').update(ciphertext).update(ratchetKey).digest()
     const about = [before!.id, u32(1), carried]

@@ -5,11 +5,11 @@ import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Bundle } from '../../../protocol/mail/crypto/prekey-bundle.ts'
-import { packCorrespondence, packPrekeys } from '../../../protocol/mail/crypto/serialization.ts'
+import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
+import { packPrekeys, packSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import {
   needsBundle,
-  newCorrespondence,
+  newSessionRecord,
   nextKind,
   seal,
   sessionToSendOn,
@@ -33,7 +33,7 @@ describe('first message', () => {
     const { alice, bob } = await pairOf(suite)
     const opened = await bob.opens(await alice.writes(bob, 'hello', { oneTime }))
     expect(opened).toMatchObject({ kind: 'opened', from: alice.id, content: utf8('hello'), introduced: true })
-    expect(opened.kind === 'opened' && opened.correspondence.mailbox).toEqual(alice.mailbox)
+    expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
   it('first message: uses up its one-time prekey, or its session is remembered', async () => {
@@ -67,9 +67,9 @@ describe('first message', () => {
   it('first message: without an answer for a week, the next message needs a new bundle', async () => {
     const { alice, bob } = await pairOf(suite)
     const first = await alice.writes(bob, 'first')
-    const correspondence = alice.with(bob)!
-    expect(needsBundle(correspondence, NOW + MAIL_REPEAT_MS - 1)).toBe(false)
-    expect(needsBundle(correspondence, NOW + MAIL_REPEAT_MS)).toBe(true)
+    const sessionRecord = alice.with(bob)!
+    expect(needsBundle(sessionRecord, NOW + MAIL_REPEAT_MS - 1)).toBe(false)
+    expect(needsBundle(sessionRecord, NOW + MAIL_REPEAT_MS)).toBe(true)
     const nowMs = NOW + MAIL_REPEAT_MS
     const second = await alice.writes(bob, 'second', { nowMs })
     expect([await bob.reads(second, nowMs), await bob.reads(first, nowMs)]).toEqual(['second', 'first'])
@@ -83,7 +83,7 @@ describe('first message', () => {
   })
 })
 
-describe('correspondence', () => {
+describe('sessionRecord', () => {
   it('correspondence: continues turn by turn', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < 3; turn++) {
@@ -251,10 +251,10 @@ describe('crash', () => {
 
   it('mail state: functions return a new state, and do not change the old one', async () => {
     const { alice, bob } = await acquainted(suite)
-    const correspondence = alice.with(bob)!
-    const before = packCorrespondence(correspondence)
-    const sealed = await seal(suite, alice, correspondence, utf8('x'), { nowMs: NOW })
-    expect(packCorrespondence(correspondence)).toEqual(before)
+    const sessionRecord = alice.with(bob)!
+    const before = packSessionRecord(sessionRecord)
+    const sealed = await seal(suite, alice, sessionRecord, utf8('x'), { nowMs: NOW })
+    expect(packSessionRecord(sessionRecord)).toEqual(before)
     const [keys, kept] = [packPrekeys(bob.prekeys), bob.kept()]
     await bob.opens(sealed.envelope)
     expect([packPrekeys(bob.prekeys), bob.kept()]).toEqual([keys, kept])
@@ -267,14 +267,14 @@ describe('invalid arguments', () => {
     const carol = await Correspondent.no(suite, 3)
     const [ofBob, ofCarol] = [await alice.draws(bob), await alice.draws(carol)]
     const sealing = (bundle: Bundle | undefined, nowMs = NOW) =>
-      seal(suite, alice, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs, bundle })
+      seal(suite, alice, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs, bundle })
     await expect(sealing(undefined)).rejects.toThrow('needs a bundle')
     await expect(sealing(ofCarol)).rejects.toThrow('belongs to another peer')
     await expect(sealing(ofBob, NOW + 30 * DAY)).rejects.toThrow('has expired')
     expect(await bob.reads((await sealing(ofBob)).envelope)).toBe('x')
     const me = { ...alice, identity: alice.identity, mailbox: new Uint8Array(31) }
-    const wrong = seal(suite, me, newCorrespondence(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle: ofBob })
+    const wrong = seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle: ofBob })
     await expect(wrong).rejects.toThrow(RangeError)
-    expect(() => newCorrespondence(new Uint8Array(31), NOW)).toThrow(RangeError)
+    expect(() => newSessionRecord(new Uint8Array(31), NOW)).toThrow(RangeError)
   })
 })

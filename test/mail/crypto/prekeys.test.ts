@@ -7,11 +7,11 @@ import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { leafOf, treeOf } from '../../../protocol/mail/crypto/merkle-tree.ts'
-import { readBundle } from '../../../protocol/mail/crypto/prekey-bundle.ts'
 import {
   HEAD_BYTES,
   ONE_TIME_BYTES,
   PUBLICATION_BYTES_MAX,
+  readBundle,
   splitPublication,
   verifyPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
@@ -23,9 +23,9 @@ import {
 } from '../../../protocol/mail/crypto/prekeys.ts'
 import { packPrekeys, unpackPrekeys } from '../../../protocol/mail/crypto/serialization.ts'
 import {
-  MAIL_ONE_TIME_KEPT_MAX,
+  MAIL_ONE_TIME_RETAINED_MAX,
   MAIL_PREKEY_MS,
-  MAIL_SIGNED_KEPT_MAX,
+  MAIL_SIGNED_RETAINED_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/handshake/peer-pair.ts'
@@ -246,11 +246,11 @@ describe('owner of prekeys', () => {
 
   it('owner: keeps a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
-    for (let time = 0; time < MAIL_SIGNED_KEPT_MAX + 2; time++)
+    for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
     expect([prekeys.signed.length, prekeys.oneTime.length]).toEqual([
-      MAIL_SIGNED_KEPT_MAX,
-      MAIL_ONE_TIME_KEPT_MAX,
+      MAIL_SIGNED_RETAINED_MAX,
+      MAIL_ONE_TIME_RETAINED_MAX,
     ])
   })
 

@@ -5,8 +5,8 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { headerKeysOf, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
-import type { Speaking } from '../../../protocol/mail/crypto/session.ts'
-import type { Correspondence } from '../../../protocol/mail/crypto/session-record.ts'
+import type { SendingPhase } from '../../../protocol/mail/crypto/session.ts'
+import type { SessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
 import { MAIL_CHAINS_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
@@ -17,8 +17,8 @@ beforeAll(async () => {
   suite = await suiteOf('native')
 })
 
-const skippedOf = (correspondence: Correspondence) =>
-  correspondence.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
+const skippedOf = (sessionRecord: SessionRecord) =>
+  sessionRecord.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
 
 /** Returns the messages that the thief can decrypt. */
 async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): Promise<string[]> {
@@ -116,10 +116,10 @@ describe('earlier messages', () => {
 
   /** Creates the keys of this many messages and never sends those. */
   async function loses(speaker: Correspondent, count: number): Promise<void> {
-    const [correspondence] = speaker.book
-    let session = correspondence!.sessions[0]!
+    const [sessionRecord] = speaker.book
+    let session = sessionRecord!.sessions[0]!
     for (let lost = 0; lost < count; lost++) session = (await nextSendingKey(suite, session)).session
-    speaker.keeps({ ...correspondence!, sessions: [session] })
+    speaker.keeps({ ...sessionRecord!, sessions: [session] })
   }
 
   it('late messages: keys of a few turns only are stored', async () => {
@@ -141,10 +141,10 @@ describe('earlier messages', () => {
  * missing.
  */
 async function mirrored(thief: Correspondent): Promise<Correspondent> {
-  const [correspondence] = thief.book
-  const session = correspondence!.sessions[0]!
-  const phase: Speaking = {
-    kind: 'speaking',
+  const [sessionRecord] = thief.book
+  const session = sessionRecord!.sessions[0]!
+  const phase: SendingPhase = {
+    kind: 'sending',
     key: new Uint8Array(32),
     next: 1,
     before: 0,
@@ -156,7 +156,7 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
     answer: await headerKeysOf(suite.hash, session.root, session.turn + 1),
   }
   const mirror = thief.stolen()
-  mirror.book = [{ ...correspondence!, sessions: [{ ...session, phase, receiving: [] }] }]
+  mirror.book = [{ ...sessionRecord!, sessions: [{ ...session, phase, receiving: [] }] }]
   return mirror
 }
 
@@ -193,9 +193,9 @@ describe('later messages', () => {
     const { alice, bob } = await acquainted(suite)
     await bob.reads(await alice.writes(bob, 'your turn'))
     const thief = alice.stolen()
-    const [correspondence] = thief.book
-    const sessions = correspondence!.sessions.map((session) => ({ ...session, root: suite.random(32) }))
-    thief.book = [{ ...correspondence!, sessions }]
+    const [sessionRecord] = thief.book
+    const sessions = sessionRecord!.sessions.map((session) => ({ ...session, root: suite.random(32) }))
+    thief.book = [{ ...sessionRecord!, sessions }]
     const answer = await bob.writes(alice, 'to a key that was stolen')
     expect([await thief.reads(answer), await alice.reads(answer)]).toEqual([
       '(unopened)',

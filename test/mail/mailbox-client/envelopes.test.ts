@@ -2,11 +2,11 @@
 // frame, and holds a limited number.
 
 import { describe, expect, it } from 'vitest'
+import { MAILBOX_ACK_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import {
-  MAILBOX_ACK_IDS_MAX,
-  MAILBOX_ACKED_IDS_KEPT,
+  MAILBOX_ACKED_IDS_MAX,
   MAILBOX_HELD_WINDOWS,
-} from '../../../protocol/mail/mailbox/limits.ts'
+} from '../../../protocol/mail/mailbox-client/envelope-state.ts'
 import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
 
 const ownerSocket = () => new Scene().starts().isReady()
@@ -99,17 +99,17 @@ describe('acknowledgements', () => {
   })
 
   it('acknowledgement: a limited number is remembered, and the oldest is forgotten', () => {
-    const scene = ownerSocket().takes(...upTo(MAILBOX_ACKED_IDS_KEPT + 1))
-    scene.says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(MAILBOX_ACKED_IDS_KEPT + 1))
-    expect([scene.handed, scene.acked.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_ACKED_IDS_KEPT + 1]]])
+    const scene = ownerSocket().takes(...upTo(MAILBOX_ACKED_IDS_MAX + 1))
+    scene.says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(MAILBOX_ACKED_IDS_MAX + 1))
+    expect([scene.handed, scene.acked.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_ACKED_IDS_MAX + 1]]])
   })
 
   it('acknowledgement: a limited number waits for a socket', () => {
     const scene = ownerSocket()
       .closes()
-      .takes(...upTo(MAILBOX_ACKED_IDS_KEPT + 10))
+      .takes(...upTo(MAILBOX_ACKED_IDS_MAX + 10))
     scene.after(250).isReady()
-    expect(scene.acked.flat()).toEqual(upTo(MAILBOX_ACKED_IDS_KEPT, 11))
+    expect(scene.acked.flat()).toEqual(upTo(MAILBOX_ACKED_IDS_MAX, 11))
   })
 })
 

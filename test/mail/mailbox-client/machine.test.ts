@@ -12,7 +12,7 @@ import { encode } from '../../../protocol/core/wire/codec.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import {
-  MAILBOX_MESSAGE_BYTES_MAX,
+  MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_WINDOW_BYTES,
   MAILBOX_WINDOW_ENVELOPES,
 } from '../../../protocol/mail/mailbox/limits.ts'
@@ -214,8 +214,7 @@ describe('a message of the mailbox', () => {
   })
 
   it('mailbox client: drops and counts a message above the size limit', () => {
-    const room =
-      MAILBOX_MESSAGE_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
+    const room = MAILBOX_FRAME_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
     const scene = ownerSocket().says(envelopeFrame(1, { envelope: new Uint8Array(room + 1) }))
     expect([scene.told.at(-1), scene.handed]).toEqual(['drop too-large', []])
     expect(scene.says(envelopeFrame(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])

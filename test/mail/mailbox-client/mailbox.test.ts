@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client/envelope-state.ts'
 import { WINDOW, World } from './simulation.ts'
 
 type Step = (world: World) => void

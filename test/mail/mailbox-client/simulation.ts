@@ -4,7 +4,6 @@
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { decodeMail, encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'
-import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'
 import type { MailCounts } from '../../../protocol/mail/mailbox/counters.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
@@ -17,6 +16,7 @@ import type {
 import { MailboxClientMachine } from '../../../protocol/mail/mailbox-client/machine.ts'
 import type { MailboxClientEffect, MailboxClientInput } from '../../../protocol/mail/mailbox-client/types.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
+import { DEFAULT_MAILBOX_CONFIG } from '../mailbox/mailbox.ts'
 import { MemoryEnvelopeStore } from '../mailbox/memory-store.ts'
 import { idOf, numberOf } from './fake-mailbox.ts'
 
@@ -43,9 +43,9 @@ class FlakyStore implements EnvelopeStore {
   heads(): Iterable<EnvelopeHead> {
     return this.#inner.heads()
   }
-  insert(envelopes: readonly StoredEnvelope[]): void {
+  insert(envelope: StoredEnvelope): void {
     this.#check()
-    this.#inner.insert(envelopes)
+    this.#inner.insert(envelope)
   }
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
     this.#check()
@@ -67,7 +67,7 @@ export class World {
   nowMs = START_MS
   readonly store = new FlakyStore()
   readonly ownerSocket: MailboxClientMachine
-  mailbox: MailboxMachine<number>
+  mailbox: MailboxMachine
   /** Envelopes that the mailbox answered with `stored`. */
   readonly stored = new Set<number>()
   readonly handed: number[] = []
@@ -83,7 +83,7 @@ export class World {
 
   constructor(random: () => number) {
     this.ownerSocket = new MailboxClientMachine({ random, window: WINDOW })
-    this.mailbox = new MailboxMachine<number>(this.store, DEFAULT_MAILBOX_CONFIG, 1)
+    this.mailbox = new MailboxMachine(this.store, DEFAULT_MAILBOX_CONFIG, 1)
     this.give({ kind: 'start' })
   }
 
@@ -98,8 +98,8 @@ export class World {
   put(priority: Priority, envelopeBytes: number): void {
     const number = ++this.#puts
     const [id, envelope] = [idOf(number), new Uint8Array(envelopeBytes).fill(number)]
-    const put = { origin: number, id, sender: 'contact', priority, ttlMs: TTL_MS, envelope } as const
-    this.#tell({ kind: 'puts', puts: [put] })
+    const put = { id, sender: 'contact', priority, ttlMs: TTL_MS, envelope } as const
+    this.#tell({ kind: 'put', put })
   }
 
   takes(count: number, from: number): void {
@@ -136,7 +136,7 @@ export class World {
 
   /** Restarts the mailbox. It keeps its store, and the state of sockets that survive. */
   restart(socketsSurvive: boolean): void {
-    this.mailbox = new MailboxMachine<number>(this.store, DEFAULT_MAILBOX_CONFIG, ++this.#lives)
+    this.mailbox = new MailboxMachine(this.store, DEFAULT_MAILBOX_CONFIG, ++this.#lives)
     if (this.#owner === undefined) return
     if (socketsSurvive) return this.#tell({ kind: 'resumed', state: this.#owner.state })
     const { socket } = this.#owner
@@ -206,21 +206,21 @@ export class World {
     }
   }
 
-  #tell(input: MailboxInput<number>): void {
+  #tell(input: MailboxInput): void {
     for (const effect of this.mailbox.receive(input, this.nowMs)) this.#mailboxDoes(effect)
   }
 
-  #mailboxDoes(effect: MailboxEffect<number>): void {
+  #mailboxDoes(effect: MailboxEffect): void {
     switch (effect.kind) {
-      case 'answer':
-        if (effect.outcome.ok) this.stored.add(effect.to)
+      case 'outcome':
+        if (effect.outcome.ok) this.stored.add(this.#puts)
         return
       case 'push': {
         const { id, priority, hour, envelope } = effect.stored
         const bytes = encodeMail({ kind: 'envelope', id, priority, hour, cursor: effect.cursor, envelope })
         return void this.#owner?.toHome.push({ bytes })
       }
-      case 'remember':
+      case 'save':
         if (this.#owner !== undefined) this.#owner.state = effect.state
         return
     }
@@ -255,6 +255,6 @@ export class World {
     this.#lines = this.#lines.filter((each) => each !== line)
     if (line !== this.#owner) return
     this.#owner = undefined
-    this.#tell({ kind: 'ownerGone' })
+    this.#tell({ kind: 'ownerLeft' })
   }
 }

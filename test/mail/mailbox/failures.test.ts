@@ -1,15 +1,15 @@
-// A mailbox whose store fails. Earlier answers stay true, and the mailbox continues.
+// A mailbox whose store fails must keep its earlier promises and recover afterwards.
 
 import { describe, expect, it } from 'vitest'
-import { Box, FREE, HOUR_MS, idOf, putOf, UNPACED } from './mailbox.ts'
+import { FREE, HOUR_MS, idOf, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
 
 describe('mailbox with a failing store', () => {
-  it('failing store: new envelopes are refused, nothing changes, and they are accepted later', () => {
-    const box = new Box()
+  it('refuses new envelopes without changing anything, and accepts them once the store recovers', () => {
+    const box = new TestMailbox()
     box.put(1)
     const before = box.machine.stats(box.nowMs)
     box.store.failing.add('insert')
-    const outcomes = box.puts([putOf(1), putOf(2), putOf(3, { bytes: 3 }), putOf(2), putOf(4)])
+    const outcomes = [box.put(1), box.put(2), box.put(3, { bytes: 3 }), box.put(2), box.put(4)]
     expect(outcomes.map((each) => (each.ok ? 'ok' : each.reason))).toEqual([
       'ok', // it is stored already
       'internal',
@@ -18,9 +18,9 @@ describe('mailbox with a failing store', () => {
       'internal',
     ])
     expect(box.machine.stats(box.nowMs)).toEqual(before)
-    expect(box.failures.length).toBe(1)
+    expect(box.failures.length).toBe(3)
     box.store.failing.clear()
-    expect(box.puts([putOf(2), putOf(4)])).toMatchObject([
+    expect([box.put(2), box.put(4)]).toMatchObject([
       { ok: true, known: false },
       { ok: true, known: false },
     ])
@@ -28,9 +28,11 @@ describe('mailbox with a failing store', () => {
     expect(box.numbers()).toEqual([1, 2, 4])
   })
 
-  it('failing store: a refused envelope does not count for the rate limit', () => {
+  it('does not charge a refused envelope to the rate limit', () => {
     const once = { perSecond: 0.001, burst: 1 }
-    const box = new Box({ rates: { ...UNPACED.rates, contact: { envelopes: once, bytes: FREE } } })
+    const box = new TestMailbox({
+      rates: { ...NO_RATE_LIMITS.rates, contact: { envelopes: once, bytes: FREE } },
+    })
     box.store.failing.add('insert')
     expect(box.put(1)).toMatchObject({ reason: 'internal' })
     box.store.failing.clear()
@@ -38,8 +40,8 @@ describe('mailbox with a failing store', () => {
     expect(box.put(2)).toMatchObject({ reason: 'rate-limited' })
   })
 
-  it('failing store: acknowledged envelopes stay, and are sent again', () => {
-    const box = new Box()
+  it('redelivers acknowledged envelopes that it could not delete', () => {
+    const box = new TestMailbox()
     box.owner()
     for (const n of [1, 2]) box.put(n)
     expect(box.numbers()).toEqual([1, 2])
@@ -47,7 +49,7 @@ describe('mailbox with a failing store', () => {
     box.ack(1)
     expect(box.taken).toBe(0)
     expect(box.machine.has(idOf(1), box.nowMs)).toBe(true)
-    expect(box.numbers()).toEqual([]) // not at once, since it would fail again
+    expect(box.numbers()).toEqual([]) // Not immediately, since deleting would fail again.
     box.store.failing.clear()
     box.waits(5_000)
     expect(box.numbers()).toEqual([1, 2])
@@ -56,8 +58,8 @@ describe('mailbox with a failing store', () => {
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('failing store: expired envelopes are hidden, and deleted as soon as the store works', () => {
-    const box = new Box()
+  it('hides expired envelopes, and deletes them once the store recovers', () => {
+    const box = new TestMailbox()
     box.put(1, { ttlMs: HOUR_MS })
     box.store.failing.add('remove')
     box.waits(HOUR_MS + 20_000)
@@ -70,8 +72,8 @@ describe('mailbox with a failing store', () => {
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('failing store: pushing stops, and continues later at the same envelope', () => {
-    const box = new Box()
+  it('pauses delivery, and later resumes at the same envelope', () => {
+    const box = new TestMailbox()
     for (const n of [1, 2]) box.put(n)
     box.store.failing.add('envelope')
     box.owner()
@@ -84,8 +86,8 @@ describe('mailbox with a failing store', () => {
     expect(box.numbers()).toEqual([1, 2, 3])
   })
 
-  it('store that lost an envelope: the others are still sent, and the lost one can be stored again', () => {
-    const box = new Box()
+  it('skips an envelope that the store has lost, and lets the sender store it again', () => {
+    const box = new TestMailbox()
     for (const n of [1, 2, 3]) box.put(n)
     box.store.lose(idOf(1))
     box.store.lose(idOf(2))

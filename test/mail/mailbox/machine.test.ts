@@ -1,41 +1,42 @@
-// The rules of a mailbox, one by one: what it stores, what it pushes to the owner, and what it deletes.
+// The basic rules of a mailbox: what it stores, what it pushes to the owner, and what it deletes.
 
 import { describe, expect, it } from 'vitest'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
-import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'
-import { MAILBOX_DELETED_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
-import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
-import { Box, DAY_MS, HOUR_MS, idOf, KIB, putOf, START_MS, UNPACED } from './mailbox.ts'
+import { MAILBOX_DELETED_IDS_MAX, MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
+import {
+  DAY_MS,
+  DEFAULT_MAILBOX_CONFIG,
+  HOUR_MS,
+  idOf,
+  KIB,
+  NO_RATE_LIMITS,
+  putOf,
+  START_MS,
+  TestMailbox,
+} from './mailbox.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
 
 describe('mailbox: storing envelopes', () => {
-  it('mailbox: answers a put when the envelope is stored', () => {
-    const box = new Box()
+  it('confirms a put once the envelope is stored', () => {
+    const box = new TestMailbox()
     const outcome = box.put(1)
     expect(outcome).toMatchObject({ ok: true, known: false })
     expect(box.stored()).toEqual([1])
     expect(box.machine.has(idOf(1), box.nowMs)).toBe(true)
   })
 
-  it('mailbox: stores envelopes that arrive together in one transaction', () => {
-    const box = new Box()
-    box.puts([1, 2, 3].map((n) => putOf(n)))
-    expect(box.store.calls.insert).toBe(1)
-    expect(box.stored()).toEqual([1, 2, 3])
-  })
-
-  it('mailbox: begins no transaction if it stores nothing', () => {
-    const box = new Box()
-    box.puts([putOf(1, { bytes: 5 })])
+  it('does not touch the store for a refused put', () => {
+    const box = new TestMailbox()
+    box.put(1, { bytes: 5 })
     expect(box.store.calls.insert).toBe(0)
   })
 
-  it('mailbox: stores a repeated envelope once, and answers with the expiry time of the first', () => {
-    const box = new Box()
+  it('stores a repeated envelope once, and returns the original expiry time', () => {
+    const box = new TestMailbox()
     const first = box.put(1, { ttlMs: HOUR_MS })
     box.nowMs += 5_000
     expect(box.put(1, { ttlMs: 2 * HOUR_MS })).toEqual({ ...first, known: true })
-    const [a, b] = box.puts([putOf(2), putOf(2)])
+    const [a, b] = [box.put(2), box.put(2)]
     expect([a, b]).toMatchObject([
       { ok: true, known: false },
       { ok: true, known: true },
@@ -44,7 +45,7 @@ describe('mailbox: storing envelopes', () => {
   })
 
   it('mailbox: recognizes an envelope that was acknowledged or has expired', () => {
-    const box = new Box()
+    const box = new TestMailbox()
     const ended = box.put(1, { ttlMs: HOUR_MS })
     const taken = box.put(2)
     box.ack(2)
@@ -57,8 +58,8 @@ describe('mailbox: storing envelopes', () => {
     expect(box.stored()).toEqual([])
   })
 
-  it('mailbox: remembers a limited number of deleted envelopes, and stores older ones again', () => {
-    const box = new Box(UNPACED)
+  it('remembers a limited number of deleted ids, and accepts older envelopes again', () => {
+    const box = new TestMailbox(NO_RATE_LIMITS)
     const count = MAILBOX_DELETED_IDS_MAX + 1
     for (let n = 1; n <= count; n++) {
       box.put(n)
@@ -71,29 +72,29 @@ describe('mailbox: storing envelopes', () => {
   it.each([0, 1, 4 * KIB - 1, 4 * KIB + 1, 100 * KIB, 256 * KIB - 1])(
     'mailbox: refuses an envelope of %i bytes as malformed',
     (bytes) => {
-      expect(new Box().put(1, { bytes })).toEqual({ ok: false, reason: 'malformed', retryAfterMs: 0 })
+      expect(new TestMailbox().put(1, { bytes })).toEqual({ ok: false, reason: 'malformed', retryAfterMs: 0 })
     },
   )
 
   it('mailbox: refuses an envelope above the largest size, and stores one of each size class', () => {
-    const box = new Box()
+    const box = new TestMailbox()
     expect(box.put(1, { bytes: 256 * KIB + 1 })).toMatchObject({ reason: 'too-large' })
     for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries())
       expect(box.put(2 + at, { bytes })).toMatchObject({ ok: true })
   })
 
   it.each([0, 15, 17, 200_000])('mailbox: refuses an id of %i bytes as malformed', (length) => {
-    const box = new Box()
+    const box = new TestMailbox()
     const put = { ...putOf(1), id: new Uint8Array(length) }
-    expect(box.puts([put])).toMatchObject([{ ok: false, reason: 'malformed' }])
-    box.tell({ kind: 'ack', ids: [put.id] })
+    expect(box.submit(put)).toMatchObject({ ok: false, reason: 'malformed' })
+    box.dispatch({ kind: 'ack', ids: [put.id] })
     expect(box.machine.has(put.id, box.nowMs)).toBe(false)
   })
 
-  it('mailbox: copies what it keeps, and does not hold the whole message in memory', () => {
-    const box = new Box()
+  it("copies the id instead of holding on to the request's buffer", () => {
+    const box = new TestMailbox()
     const message = new Uint8Array(4 * KIB + 16)
-    box.puts([{ ...putOf(1), id: message.subarray(0, 16), envelope: message.subarray(16) }])
+    box.submit({ ...putOf(1), id: message.subarray(0, 16), envelope: message.subarray(16) })
     message.fill(7)
     expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes[0]?.id).toEqual(new Uint8Array(16))
     expect(box.machine.has(new Uint8Array(16), box.nowMs)).toBe(true)
@@ -108,15 +109,15 @@ describe('mailbox: expiry of envelopes', () => {
     ['not even a time', -5, START_MS + 60_000],
     ['an hour', HOUR_MS, START_MS + HOUR_MS],
     ['a little less than a day', DAY_MS - 1, START_MS + DAY_MS - 1],
-    ['a day, to the next hour', DAY_MS, START_MS - 60_000 + DAY_MS + HOUR_MS],
+    ['a day', DAY_MS, START_MS - 60_000 + DAY_MS + HOUR_MS],
     ['30 days', DAYS_30, START_MS - 60_000 + DAYS_30 + HOUR_MS],
     ['more than that', 2 ** 32 * 1_000, START_MS - 60_000 + DAYS_30 + HOUR_MS],
-  ])('envelope expiry: is limited and rounded if the sender asks for %s', (_, ttlMs, expiresAtMs) => {
-    expect(new Box().put(1, { ttlMs })).toEqual({ ok: true, known: false, expiresAtMs })
+  ])('clamps and rounds a TTL of %s', (_, ttlMs, expiresAtMs) => {
+    expect(new TestMailbox().put(1, { ttlMs })).toEqual({ ok: true, known: false, expiresAtMs })
   })
 
-  it('envelope expiry: an envelope for seven days is deleted then, at the next full hour', () => {
-    const box = new Box()
+  it('deletes an envelope with a seven-day TTL at the next full hour after it expires', () => {
+    const box = new TestMailbox()
     box.put(1, { ttlMs: 7 * DAY_MS })
     box.put(2, { ttlMs: 7 * DAY_MS, sender: 'stranger', bytes: 64 * KIB })
     const endMs = START_MS - 60_000 + 7 * DAY_MS + HOUR_MS
@@ -133,7 +134,7 @@ describe('mailbox: expiry of envelopes', () => {
   })
 
   it('envelope expiry: an expired envelope is not pushed, read or counted, even if the alarm is late', () => {
-    const box = new Box({ envelopesMax: 4 })
+    const box = new TestMailbox({ envelopesMax: 4 })
     for (const n of [1, 2]) box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ reason: 'over-quota' })
@@ -150,11 +151,11 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.stored()).toEqual([4])
   })
 
-  it('envelope expiry: after a restart, the alarm is set for the first envelope that expires', () => {
-    const box = new Box()
+  it('sets the alarm for the earliest expiry after a restart', () => {
+    const box = new TestMailbox()
     box.put(1, { ttlMs: HOUR_MS })
     box.put(2, { ttlMs: 2 * HOUR_MS })
-    box.dies()
+    box.restart()
     expect(box.machine.wakeAtMs).toBe(START_MS + HOUR_MS)
     box.waits(HOUR_MS)
     expect(box.stored()).toEqual([2])
@@ -162,8 +163,8 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('envelope expiry: an expired envelope makes room in the window', () => {
-    const box = new Box()
+  it('frees space in the window when an envelope expires', () => {
+    const box = new TestMailbox()
     box.owner({ envelopes: 1, bytes: 1 })
     box.put(1, { ttlMs: HOUR_MS })
     box.put(2)
@@ -174,14 +175,14 @@ describe('mailbox: expiry of envelopes', () => {
 })
 
 describe('mailbox: pages', () => {
-  it('mailbox page: ends at its limit, and its cursor begins the next one', () => {
-    const box = new Box()
+  it('ends a page at the limit, and returns a cursor for the next page', () => {
+    const box = new TestMailbox()
     for (const n of [1, 2, 3, 4, 5]) box.put(n)
     const pages: unknown[] = []
     let cursor: Uint8Array | undefined
     for (let more = true; more; ) {
       const page = box.machine.page(cursor, 2, box.nowMs)
-      if (page === undefined) throw new Error('our own cursor is refused')
+      if (page === undefined) throw new Error('the mailbox rejected its own cursor')
       pages.push(page.envelopes.map(({ id }) => id[3]))
       ;({ cursor, more } = page)
     }
@@ -191,22 +192,22 @@ describe('mailbox: pages', () => {
     expect(box.machine.page(cursor, 2, box.nowMs)?.envelopes.map(({ id }) => id[3])).toEqual([6])
   })
 
-  it('mailbox page: has one mebibyte at most, and at least one envelope', () => {
-    const box = new Box(UNPACED)
+  it('limits a page to one mebibyte', () => {
+    const box = new TestMailbox(NO_RATE_LIMITS)
     for (const n of [1, 2, 3, 4, 5]) box.put(n, { bytes: 256 * KIB })
     expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ more: true })
     expect(box.machine.page(undefined, 10, box.nowMs)?.envelopes.length).toBe(4)
   })
 
-  it('mailbox page: has 1 to 100 envelopes, for any requested limit', () => {
-    const box = new Box(UNPACED)
+  it('clamps the requested page size to between 1 and 100', () => {
+    const box = new TestMailbox(NO_RATE_LIMITS)
     for (let n = 1; n <= 120; n++) box.put(n)
     const lengths = [-1, 0, 1.5, 1e9].map((limit) => box.machine.page(undefined, limit, box.nowMs))
     expect(lengths.map((page) => page?.envelopes.length)).toEqual([1, 1, 1, 100])
   })
 
-  it('mailbox page: an invalid cursor is refused', () => {
-    const box = new Box()
+  it('rejects a malformed cursor', () => {
+    const box = new TestMailbox()
     for (const length of [0, 1, 33, 35])
       expect(box.machine.page(new Uint8Array(length), 1, 0)).toBeUndefined()
     expect(box.machine.page(new Uint8Array(34).fill(9), 1, 0)).toBeUndefined()
@@ -214,7 +215,7 @@ describe('mailbox: pages', () => {
   })
 })
 
-it('mailbox: its incarnation is a whole number below 2^48', () => {
+it('requires the incarnation to be an integer below 2^48', () => {
   for (const incarnation of [-1, 0.5, 2 ** 48, Number.NaN])
     expect(() => new MailboxMachine(new MemoryEnvelopeStore(), DEFAULT_MAILBOX_CONFIG, incarnation)).toThrow(
       RangeError,

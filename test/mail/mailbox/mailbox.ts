@@ -1,7 +1,7 @@
-// A mailbox for tests, with simulated time. Its store is in memory and can fail. The owner's socket can be lost, and
-// the object can sleep or die at any moment.
+// A mailbox for tests, with simulated time and an in-memory store that can be made to fail. Tests can drop
+// the owner's socket, and hibernate or restart the object at any moment.
 
-import { DEFAULT_MAILBOX_CONFIG, type MailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
+import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
 import { type MailCounts, NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/counters.ts'
 import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
@@ -17,6 +17,7 @@ import type {
 } from '../../../protocol/mail/mailbox/types.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
 
+export const DEFAULT_MAILBOX_CONFIG = mailboxConfig({})
 export const KIB = 1024
 export const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
@@ -25,12 +26,12 @@ export const START_MS = 490_000 * HOUR_MS + 60_000
 export const WIDE: Window = { envelopes: 1_024, bytes: 4 * KIB * KIB }
 
 export const FREE = { perSecond: 1e9, burst: 1e12 }
-/** No rate limits, for tests of anything else. */
-export const UNPACED = {
+/** Disables rate limits, for tests that are not about them. */
+export const NO_RATE_LIMITS = {
   rates: { contact: { envelopes: FREE, bytes: FREE }, stranger: { envelopes: FREE, bytes: FREE } },
 }
 
-/** A store in memory that counts its calls. Those in `failing` throw. */
+/** An in-memory store that counts its calls. The methods listed in `failing` throw. */
 export class FailingStore implements EnvelopeStore {
   readonly calls = { insert: 0, remove: 0, envelope: 0 }
   readonly failing = new Set<'insert' | 'remove' | 'envelope'>()
@@ -40,9 +41,9 @@ export class FailingStore implements EnvelopeStore {
     return this.#store.heads()
   }
 
-  insert(envelopes: readonly StoredEnvelope[]): void {
+  insert(envelope: StoredEnvelope): void {
     this.#called('insert')
-    this.#store.insert(envelopes)
+    this.#store.insert(envelope)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
@@ -67,7 +68,7 @@ export class FailingStore implements EnvelopeStore {
 
   #called(what: keyof FailingStore['calls']): void {
     this.calls[what]++
-    if (this.failing.has(what)) throw new Error(`the disk would not ${what}`)
+    if (this.failing.has(what)) throw new Error(`simulated storage failure in ${what}`)
   }
 }
 
@@ -86,21 +87,21 @@ const blank = (bytes: number) => {
   return known
 }
 
-export interface PutFields extends Partial<Omit<Put<number>, 'origin' | 'id' | 'envelope'>> {
+export interface PutFields extends Partial<Omit<Put, 'id' | 'envelope'>> {
   readonly bytes?: number
 }
 
-export function putOf(n: number, { bytes = 4 * KIB, ...fields }: PutFields = {}): Put<number> {
+export function putOf(n: number, { bytes = 4 * KIB, ...fields }: PutFields = {}): Put {
   const common = { sender: 'contact', priority: 'normal', ttlMs: 7 * DAY_MS } as const
-  return { origin: n, id: idOf(n), envelope: blank(bytes), ...common, ...fields }
+  return { id: idOf(n), envelope: blank(bytes), ...common, ...fields }
 }
 
-export class Box {
+export class TestMailbox {
   nowMs = START_MS
   readonly store = new FailingStore()
   readonly #config: MailboxConfig
-  machine: MailboxMachine<number>
-  /** Envelopes that were pushed to the owner since the last call of `came`. */
+  machine: MailboxMachine
+  /** The envelopes pushed to the owner since the last call of `takePushed`. */
   #pushed: { stored: StoredEnvelope; cursor: Uint8Array }[] = []
   /** The state that is stored with the owner's socket. Undefined if there is no socket. */
   state: Uint8Array | undefined
@@ -113,72 +114,69 @@ export class Box {
     this.machine = this.#live()
   }
 
-  #live(): MailboxMachine<number> {
+  #live(): MailboxMachine {
     return new MailboxMachine(this.store, this.#config, ++this.#lives)
   }
 
-  tell(input: MailboxInput<number>): readonly MailboxEffect<number>[] {
+  dispatch(input: MailboxInput): readonly MailboxEffect[] {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind === 'push') {
-        if (effect.stored.expiresAtMs <= this.nowMs) throw new Error('what has ended is pushed')
+        if (effect.stored.expiresAtMs <= this.nowMs) throw new Error('the mailbox pushed an expired envelope')
         // Copies the cursor like a socket does, because its buffer may be used again.
         this.#pushed.push({ stored: effect.stored, cursor: effect.cursor.slice() })
-      } else if (effect.kind === 'remember') this.state = effect.state.slice()
+      } else if (effect.kind === 'save') this.state = effect.state.slice()
       else if (effect.kind === 'storeFailed') this.failures.push(effect.error)
-      else if (effect.kind === 'taken') this.taken += effect.envelopes
+      else if (effect.kind === 'deleted') this.taken += effect.envelopes
     }
     return effects
   }
 
-  /** Sends the puts together, and returns the answers in the same order. */
-  puts(puts: readonly Put<number>[]): PutOutcome[] {
-    const effects = this.tell({ kind: 'puts', puts })
-    const answers = effects.flatMap((effect) => (effect.kind === 'answer' ? [effect] : []))
-    if (answers.map(({ to }) => to).join() !== puts.map(({ origin }) => origin).join())
-      throw new Error('each put is answered once, and in turn')
-    return answers.map(({ outcome }) => outcome)
+  submit(put: Put): PutOutcome {
+    const results = this.dispatch({ kind: 'put', put }).filter((effect) => effect.kind === 'outcome')
+    if (results.length !== 1) throw new Error(`a put had ${results.length} outcomes`)
+    return results[0]?.outcome as PutOutcome
   }
 
   put(n: number, fields?: PutFields): PutOutcome {
-    return this.puts([putOf(n, fields)])[0] as PutOutcome
+    return this.submit(putOf(n, fields))
   }
 
   owner(window: Window = WIDE, cursor?: Uint8Array): void {
     this.#pushed = []
-    this.tell({ kind: 'hello', window, cursor })
+    this.dispatch({ kind: 'hello', window, cursor })
   }
 
   ownerLost(): void {
     this.state = undefined
     this.#pushed = []
-    this.tell({ kind: 'ownerGone' })
+    this.dispatch({ kind: 'ownerLeft' })
   }
 
   /** Returns the envelopes that were pushed since the last call. */
-  came(): { stored: StoredEnvelope; cursor: Uint8Array }[] {
+  takePushed(): { stored: StoredEnvelope; cursor: Uint8Array }[] {
     const pushed = this.#pushed
     this.#pushed = []
     return pushed
   }
 
-  /** Like `came`, but returns the numbers of the envelopes. */
+  /** Like `takePushed`, but returns the numbers of the envelopes. */
   numbers(): number[] {
-    return this.came().map(({ stored }) => numberOf(stored.id))
+    return this.takePushed().map(({ stored }) => numberOf(stored.id))
   }
 
   ack(...numbers: readonly number[]): void {
-    this.tell({ kind: 'ack', ids: numbers.map(idOf) })
+    this.dispatch({ kind: 'ack', ids: numbers.map(idOf) })
   }
 
-  /** Evicts the object and starts it again. The owner's socket stays. */
-  sleeps(): void {
+  /** Simulates hibernation: the machine is recreated, but the owner's socket stays open. */
+  hibernate(): void {
     this.machine = this.#live()
-    if (this.state !== undefined) this.tell({ kind: 'resumed', state: this.state })
+    if (this.state !== undefined) this.dispatch({ kind: 'resumed', state: this.state })
   }
 
   /** Restarts the object. The owner's socket is lost. */
-  dies(): void {
+  restart(): void {
     this.state = undefined
     this.#pushed = []
     this.machine = this.#live()
@@ -187,9 +185,9 @@ export class Box {
   waits(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let rings = 0; (this.machine.wakeAtMs ?? Number.POSITIVE_INFINITY) <= untilMs; rings++) {
-      if (rings > 20_000) throw new Error('the alarm never stops ringing')
+      if (rings > 20_000) throw new Error('the alarm keeps firing')
       this.nowMs = Math.max(this.nowMs, this.machine.wakeAtMs ?? 0)
-      this.tell({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
     }
     this.nowMs = untilMs
   }

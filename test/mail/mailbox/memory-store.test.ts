@@ -1,4 +1,4 @@
-// Runs the compliance tests of every store with those in memory.
+// Runs the store compliance suite against the in-memory stores.
 
 import { MemoryEnvelopeStore, MemoryOwnerStore } from './memory-store.ts'
 import { type Stores, storeCompliance } from './store-compliance.ts'

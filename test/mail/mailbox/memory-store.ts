@@ -1,5 +1,5 @@
-// A mailbox's stores in memory, for tests and the simulator. The rules of every store are in
-// test/mail/mailbox/store-compliance.ts. The edge uses SQLite.
+// In-memory versions of a mailbox's stores, for tests and simulations. They pass the same compliance suite
+// (store-compliance.ts) as the SQLite stores.
 
 import type { MailCounts } from '../../../protocol/mail/mailbox/counters.ts'
 import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
@@ -22,16 +22,12 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
     return heads.sort((a, b) => a.seq - b.seq)
   }
 
-  insert(envelopes: readonly StoredEnvelope[]): void {
-    const [ids, seqs] = [envelopes.map(({ id }) => keyOf(id)), envelopes.map(({ seq }) => seq)]
-    const isTwice = new Set(ids).size < ids.length || new Set(seqs).size < seqs.length
-    if (isTwice || ids.some((id) => this.#envelopes.has(id)) || seqs.some((seq) => this.#seqs.has(seq)))
-      throw new Error('an envelope with this seq is already stored')
-    for (const stored of envelopes) {
-      const [id, envelope] = [stored.id.slice(), stored.envelope.slice()]
-      this.#envelopes.set(keyOf(id), { ...stored, id, envelope })
-      this.#seqs.add(stored.seq)
-    }
+  insert(stored: StoredEnvelope): void {
+    if (this.#seqs.has(stored.seq) || this.#envelopes.has(keyOf(stored.id)))
+      throw new Error('an envelope with this seq or id is already stored')
+    const [id, envelope] = [stored.id.slice(), stored.envelope.slice()]
+    this.#envelopes.set(keyOf(id), { ...stored, id, envelope })
+    this.#seqs.add(stored.seq)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {

@@ -1,11 +1,11 @@
-// The invariants of a mailbox under random events: envelopes arrive and expire, the owner acknowledges, disconnects and
-// returns with any earlier cursor, the object sleeps and dies, and the store fails. No envelope that was answered as
-// stored is skipped or lost.
+// Checks a mailbox's invariants under random events. Envelopes arrive and expire; the owner acknowledges,
+// disconnects and returns with any earlier cursor; the object hibernates and restarts; and the store fails.
+// No confirmed envelope may be skipped or lost.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
-import { Box, HOUR_MS, idOf, KIB, numberOf, putOf, UNPACED } from './mailbox.ts'
+import { HOUR_MS, idOf, KIB, NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
 const priority = fc.constantFrom<Priority>(...PRIORITIES)
 const put = fc.record({
@@ -20,22 +20,22 @@ const STEPS = {
   again: fc.record({ kind: fc.constant('again'), which: fc.nat() }),
   /** Acknowledges every `of`-th envelope that the owner has, beginning at `rest`. */
   ack: fc.record({ kind: fc.constant('ack'), of: fc.integer({ min: 1, max: 3 }), rest: fc.nat(2) }),
-  comes: fc.record({
-    kind: fc.constant('comes'),
+  connect: fc.record({
+    kind: fc.constant('connect'),
     envelopes: fc.integer({ min: 1, max: 4 }),
     bytes: fc.constantFrom(KIB, 20 * KIB, 1_024 * KIB),
-    /** Which of the owner's earlier cursors it uses. Undefined: no cursor. */
+    /** Which of its earlier cursors the owner uses, if any. */
     cursor: fc.oneof(fc.constant(undefined), fc.constant(0), fc.nat()),
   }),
-  goes: fc.record({ kind: fc.constant('goes') }),
+  disconnect: fc.record({ kind: fc.constant('disconnect') }),
   forgets: fc.record({ kind: fc.constant('forgets') }),
   reads: fc.record({
     kind: fc.constant('reads'),
     limit: fc.integer({ min: 1, max: 3 }),
     afresh: fc.boolean(),
   }),
-  sleeps: fc.record({ kind: fc.constant('sleeps') }),
-  dies: fc.record({ kind: fc.constant('dies') }),
+  hibernate: fc.record({ kind: fc.constant('hibernate') }),
+  restart: fc.record({ kind: fc.constant('restart') }),
   waits: fc.record({ kind: fc.constant('waits'), ms: fc.constantFrom(1_000, 70_000, 2 * HOUR_MS) }),
   /** Time passes, and the alarm is late. */
   drifts: fc.record({ kind: fc.constant('drifts'), ms: fc.constantFrom(1_000, 70_000, 2 * HOUR_MS) }),
@@ -45,7 +45,7 @@ const STEPS = {
 type Arbitrary<A> = A extends fc.Arbitrary<infer T> ? T : never
 type Step = Arbitrary<(typeof STEPS)[keyof typeof STEPS]>
 
-const { fails: _, works: __, ...WELL } = STEPS
+const { fails: _, works: __, ...HEALTHY_STEPS } = STEPS
 const weighted = (steps: Partial<typeof STEPS>) =>
   fc.oneof(
     ...Object.entries(steps).map(([kind, arbitrary]) => ({
@@ -56,19 +56,19 @@ const weighted = (steps: Partial<typeof STEPS>) =>
 const script = (steps: Partial<typeof STEPS>) =>
   fc.array(weighted(steps), { minLength: 5, maxLength: 60, size: 'max' })
 
-/** A mailbox, an owner that knows what it has received, and what must be true of both. */
-class Story {
-  readonly box = new Box(UNPACED)
-  /** Envelopes that were answered as stored, and how long they must be kept. */
+/** A mailbox and a model of its owner, with the checks that must hold for both. */
+class Scenario {
+  readonly box = new TestMailbox(NO_RATE_LIMITS)
+  /** The envelopes that were confirmed as stored, with their expiry times. */
   readonly promised = new Map<number, number>()
   /** Envelopes that the owner has received. It forgets them only in the step `forgets`. */
   readonly held = new Set<number>()
-  readonly takenAway = new Set<number>()
-  /** All envelopes before a cursor were sent before it. */
+  readonly deleted = new Set<number>()
+  /** Every cursor that the owner has received. */
   cursors: Uint8Array[] = []
   pageCursor: Uint8Array | undefined
   /** Envelopes that were pushed on this socket. */
-  underWay = new Set<number>()
+  inFlight = new Set<number>()
   pushedHere = new Set<number>()
   window = { envelopes: 0, bytes: 0 }
   faulty = false
@@ -84,22 +84,22 @@ class Story {
         const mine = [...this.held].filter((_, at) => at % step.of === step.rest % step.of)
         return this.takes(mine)
       }
-      case 'comes': {
+      case 'connect': {
         const cursor = step.cursor === undefined ? undefined : this.cursors.at(-1 - step.cursor)
-        return this.comes(step, cursor)
+        return this.connect(step, cursor)
       }
-      case 'goes':
+      case 'disconnect':
         this.#socketIsGone()
         return this.box.ownerLost()
       case 'forgets':
         return this.#forgets()
       case 'reads':
         return this.#reads(step.limit, step.afresh)
-      case 'sleeps':
-        return this.box.sleeps()
-      case 'dies':
+      case 'hibernate':
+        return this.box.hibernate()
+      case 'restart':
         this.#socketIsGone()
-        return this.box.dies()
+        return this.box.restart()
       case 'waits':
         return this.box.waits(step.ms)
       case 'drifts':
@@ -116,7 +116,7 @@ class Story {
 
   #put({ count, ...fields }: Arbitrary<typeof put>): void {
     const numbers = Array.from({ length: count }, () => this.#next++)
-    const outcomes = this.box.puts(numbers.map((n) => putOf(n, fields)))
+    const outcomes = numbers.map((n) => this.box.put(n, fields))
     for (const [at, outcome] of outcomes.entries())
       if (outcome.ok) this.promised.set(numbers[at] as number, outcome.expiresAtMs)
   }
@@ -130,10 +130,10 @@ class Story {
   takes(numbers: readonly number[]): void {
     this.box.ack(...numbers)
     const left = new Set(this.box.stored())
-    for (const n of numbers) if (!left.has(n)) this.takenAway.add(n)
+    for (const n of numbers) if (!left.has(n)) this.deleted.add(n)
   }
 
-  comes(window: { envelopes: number; bytes: number }, cursor: Uint8Array | undefined): void {
+  connect(window: { envelopes: number; bytes: number }, cursor: Uint8Array | undefined): void {
     this.#socketIsGone()
     this.window = window
     this.box.owner(window, cursor)
@@ -151,7 +151,7 @@ class Story {
     if (this.box.store.failing.has('envelope')) return
     if (afresh) this.pageCursor = undefined
     const page = this.box.machine.page(this.pageCursor, limit, this.box.nowMs)
-    if (page === undefined) throw new Error('our own cursor is refused')
+    if (page === undefined) throw new Error('the mailbox rejected its own cursor')
     for (const { id, expiresAtMs } of page.envelopes) {
       expect(expiresAtMs).toBeGreaterThan(this.box.nowMs)
       this.held.add(numberOf(id))
@@ -167,7 +167,7 @@ class Story {
 
   /** Reads the owner's socket, and checks that the mailbox respects the window. */
   listen(): void {
-    for (const { stored, cursor } of this.box.came()) {
+    for (const { stored, cursor } of this.box.takePushed()) {
       const n = numberOf(stored.id)
       if (!this.faulty) expect(this.pushedHere.has(n)).toBe(false)
       this.pushedHere.add(n)
@@ -176,20 +176,20 @@ class Story {
     }
     if (this.faulty) return
     const stored = new Map([...this.box.store.heads()].map((head) => [numberOf(head.id), head]))
-    const underWay = [...this.pushedHere].flatMap((n) => {
+    const inFlight = [...this.pushedHere].flatMap((n) => {
       const head = stored.get(n)
       return head !== undefined && head.expiresAtMs > this.box.nowMs ? [head] : []
     })
-    expect(underWay.length).toBeLessThanOrEqual(this.window.envelopes)
-    const bytes = underWay.reduce((sum, each) => sum + each.bytes, 0)
-    expect(bytes <= this.window.bytes || underWay.length === 1 || underWay.length === 0).toBe(true)
+    expect(inFlight.length).toBeLessThanOrEqual(this.window.envelopes)
+    const bytes = inFlight.reduce((sum, each) => sum + each.bytes, 0)
+    expect(bytes <= this.window.bytes || inFlight.length === 1 || inFlight.length === 0).toBe(true)
   }
 
   /** Invariants 1 and 2: an envelope that was answered as stored stays until it is acknowledged or expires. */
   expectKept(): void {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
-      if (this.takenAway.has(n)) expect(stored.has(n)).toBe(false)
+      if (this.deleted.has(n)) expect(stored.has(n)).toBe(false)
       else if (endMs > this.box.nowMs) expect(stored.has(n), `envelope ${n} is kept`).toBe(true)
     }
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
@@ -199,7 +199,7 @@ class Story {
 
   /** Invariant 6: the counters match the store. */
   expectCounted(): void {
-    const { accepted, acknowledged, expired } = this.box.machine.tally.all()
+    const { accepted, acknowledged, expired } = this.box.machine.counters.all()
     const heads = [...this.box.store.heads()]
     for (const each of PRIORITIES) {
       const there = heads.filter(({ priority }) => priority === each).length
@@ -211,10 +211,13 @@ class Story {
     expect(sum(acknowledged)).toBe(this.box.taken)
   }
 
-  /** Invariant 3: an owner that acknowledges all it receives gets every envelope, and the store is empty then. */
+  /**
+   * Invariant 3: an owner that acknowledges everything it receives gets every envelope, which leaves the
+   * store empty.
+   */
   settle(): void {
     this.box.store.failing.clear()
-    if (this.window.envelopes === 0) this.comes({ envelopes: 2, bytes: KIB }, this.cursors.at(-1))
+    if (this.window.envelopes === 0) this.connect({ envelopes: 2, bytes: KIB }, this.cursors.at(-1))
     this.box.waits(5_000) // the pause after a failure is over
     for (let rounds = 0; ; rounds++) {
       this.listen()
@@ -224,44 +227,44 @@ class Story {
       this.takes(mine)
     }
     this.box.waits(0)
-    expect(this.box.stored(), 'envelopes that the owner was never told of').toEqual([])
+    expect(this.box.stored(), 'envelopes that were never delivered').toEqual([])
   }
 }
 
-function tell(steps: readonly Step[]): Story {
-  const story = new Story()
+function dispatch(steps: readonly Step[]): Scenario {
+  const scenario = new Scenario()
   for (const step of steps) {
-    story.take(step)
-    story.listen()
-    story.expectKept()
-    story.expectCounted()
+    scenario.take(step)
+    scenario.listen()
+    scenario.expectKept()
+    scenario.expectCounted()
   }
-  return story
+  return scenario
 }
 
 describe('mailbox: random events', () => {
   it('mailbox: every stored envelope reaches the owner or expires (invariants 1 to 4)', () => {
     fc.assert(
-      fc.property(script(WELL), (steps) => tell(steps).settle()),
+      fc.property(script(HEALTHY_STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: 300 },
     )
   })
 
-  it('mailbox: the same is true if the store fails at any moment (invariant 5)', () => {
+  it('keeps its invariants when the store fails at random (invariant 5)', () => {
     fc.assert(
-      fc.property(script(STEPS), (steps) => tell(steps).settle()),
+      fc.property(script(STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: 300 },
     )
   })
 
-  it('mailbox: a sleep at any moment changes nothing for the owner', () => {
-    const steps = script({ put: STEPS.put, ack: STEPS.ack, waits: STEPS.waits, goes: STEPS.goes })
+  it('behaves the same for the owner whenever it hibernates', () => {
+    const steps = script({ put: STEPS.put, ack: STEPS.ack, waits: STEPS.waits, disconnect: STEPS.disconnect })
     fc.assert(
-      fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, sleeps) => {
-        const [awake, sleepy] = [new Story(), new Story()]
-        for (const each of [awake, sleepy]) each.comes({ envelopes: 3, bytes: 64 * KIB }, undefined)
+      fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, hibernate) => {
+        const [awake, sleepy] = [new Scenario(), new Scenario()]
+        for (const each of [awake, sleepy]) each.connect({ envelopes: 3, bytes: 64 * KIB }, undefined)
         for (const [at, step] of steps.entries()) {
-          if (sleeps[at] !== false) sleepy.box.sleeps()
+          if (hibernate[at] !== false) sleepy.box.hibernate()
           for (const each of [awake, sleepy]) {
             each.take(step)
             each.listen()
@@ -275,19 +278,19 @@ describe('mailbox: random events', () => {
     )
   })
 
-  it('mailbox: its pages have each envelope exactly once, though others come and go', () => {
+  it('returns each envelope in exactly one page while others are added and deleted', () => {
     const envelopes = fc.array(priority, { minLength: 1, maxLength: 30 })
     const between = fc.array(fc.oneof(priority, fc.constant('take')), { maxLength: 30 })
     fc.assert(
       fc.property(envelopes, between, fc.integer({ min: 1, max: 5 }), (envelopes, between, limit) => {
-        const box = new Box(UNPACED)
+        const box = new TestMailbox(NO_RATE_LIMITS)
         for (const [n, priority] of envelopes.entries()) box.put(n, { priority })
         const read: number[] = []
         const taken = new Set<number>()
         let cursor: Uint8Array | undefined
         for (let at = 0; ; at++) {
           const page = box.machine.page(cursor, limit, box.nowMs)
-          if (page === undefined) throw new Error('our own cursor is refused')
+          if (page === undefined) throw new Error('the mailbox rejected its own cursor')
           read.push(...page.envelopes.map(({ id }) => numberOf(id)))
           cursor = page.cursor
           if (!page.more && at >= between.length) break

@@ -1,24 +1,30 @@
-// Storage quota and rate limits of a mailbox. If one sender floods it, the others still get through, and stored
-// envelopes stay.
+// A mailbox's storage quota and rate limits. When one sender floods it, other senders still get through and
+// stored envelopes are not evicted.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { DEFAULT_MAILBOX_CONFIG } from '../../../protocol/mail/mailbox/config.ts'
-import { MAILBOX_SHARES } from '../../../protocol/mail/mailbox/limits.ts'
-import { Usage } from '../../../protocol/mail/mailbox/quota.ts'
+import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/put-limits.ts'
 import type { PutOutcome } from '../../../protocol/mail/mailbox/types.ts'
-import { Box, DAY_MS, FREE, idOf, KIB, type PutFields, UNPACED } from './mailbox.ts'
+import {
+  DAY_MS,
+  DEFAULT_MAILBOX_CONFIG,
+  FREE,
+  KIB,
+  NO_RATE_LIMITS,
+  type PutFields,
+  TestMailbox,
+} from './mailbox.ts'
 
 const reasonOf = (outcome: PutOutcome) => (outcome.ok ? 'ok' : outcome.reason)
 
 /** Sends envelopes until one is refused. Returns how many were stored. */
-function flood(box: Box, from: number, fields: PutFields): { kept: number; why: string } {
+function flood(box: TestMailbox, from: number, fields: PutFields): { kept: number; why: string } {
   for (let kept = 0; kept < 20_000; kept++) {
     const outcome = box.put(from + kept, fields)
     if (!outcome.ok) return { kept, why: outcome.reason }
   }
-  throw new Error('a flood that nothing stopped')
+  throw new Error('the flood was never refused')
 }
 
 describe('mailbox quota', () => {
@@ -27,15 +33,15 @@ describe('mailbox quota', () => {
     ['high', 900],
     ['normal', 750],
     ['low', 500],
-  ] as const)('mailbox quota: %s envelopes fill it up to %i of 1,000', (priority, most) => {
-    const box = new Box({ ...UNPACED, envelopesMax: 1_000 })
+  ] as const)('lets %s envelopes fill %i of 1,000 slots', (priority, most) => {
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority })).toEqual({ kept: most, why: 'over-quota' })
     const moreUrgent = PRIORITIES[PRIORITIES.indexOf(priority) - 1]
     if (moreUrgent !== undefined) expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
   })
 
   it('mailbox quota: applies to bytes in the same way', () => {
-    const box = new Box({ ...UNPACED, bytesMax: 4 * 1_024 * KIB })
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, bytesMax: 4 * 1_024 * KIB })
     const large = { bytes: 256 * KIB } as const
     expect(flood(box, 1, { ...large, priority: 'low' })).toEqual({ kept: 8, why: 'over-quota' })
     expect(flood(box, 100, { ...large, priority: 'normal' })).toEqual({ kept: 4, why: 'over-quota' })
@@ -44,14 +50,14 @@ describe('mailbox quota', () => {
   })
 
   it('mailbox quota: is ten thousand envelopes or 64 MiB by default', () => {
-    const box = new Box(UNPACED)
+    const box = new TestMailbox(NO_RATE_LIMITS)
     expect(flood(box, 1, { priority: 'critical' }).kept).toBe(10_000)
-    const wide = new Box(UNPACED)
+    const wide = new TestMailbox(NO_RATE_LIMITS)
     expect(flood(wide, 1, { priority: 'critical', bytes: 64 * KIB }).kept).toBe(1_024)
   })
 
-  it('mailbox quota: unknown senders fill a quarter at most, with any priority, and contacts get through', () => {
-    const box = new Box({ ...UNPACED, envelopesMax: 1_000 })
+  it('limits strangers to a quarter at any priority, and still accepts contacts', () => {
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority: 'critical', sender: 'stranger' })).toEqual({
       kept: 250,
       why: 'over-quota',
@@ -62,8 +68,8 @@ describe('mailbox quota', () => {
     expect(box.machine.stats(box.nowMs).envelopes).toBe(1_000)
   })
 
-  it('mailbox quota: a full mailbox names a retry time, deletes nothing, and has room again after acknowledgements', () => {
-    const box = new Box({ ...UNPACED, envelopesMax: 10 })
+  it('returns a retry delay when full, evicts nothing, and accepts envelopes again after acknowledgements', () => {
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
     for (let n = 1; n <= 10; n++) box.put(n, { priority: 'critical' })
     const refusal = box.put(11, { priority: 'critical' })
     expect(refusal).toMatchObject({ ok: false, reason: 'over-quota' })
@@ -75,18 +81,12 @@ describe('mailbox quota', () => {
   })
 
   it('mailbox quota: urgent envelopes do not use the share of lower priorities while there is room', () => {
-    const box = new Box({ ...UNPACED, envelopesMax: 10 })
+    const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
     for (let n = 1; n <= 6; n++) box.put(n, { priority: 'critical' })
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
   })
 
-  it('mailbox quota: counts envelopes that arrive together', () => {
-    const box = new Box({ ...UNPACED, envelopesMax: 4 })
-    const put = (n: number) => ({ ...putWith(n), priority: 'low' as const })
-    expect(box.puts([put(1), put(2), put(3), put(1)]).map(reasonOf)).toEqual(['ok', 'ok', 'over-quota', 'ok'])
-  })
-
-  it('mailbox quota: neither the total nor any share is exceeded, in any order', () => {
+  it('never exceeds the total or any share, whatever the order of puts', () => {
     const stored = fc.record({
       priority: fc.constantFrom(...PRIORITIES),
       sender: fc.constantFrom('contact', 'stranger'),
@@ -118,18 +118,9 @@ describe('mailbox quota', () => {
   })
 })
 
-const putWith = (n: number) => ({
-  origin: n,
-  id: idOf(n),
-  envelope: new Uint8Array(4 * KIB),
-  sender: 'contact' as const,
-  priority: 'normal' as const,
-  ttlMs: 1e9,
-})
-
 describe('mailbox rate limit', () => {
-  it('mailbox rate limit: unknown senders can send fifty at once, then one a second, and contacts get through', () => {
-    const box = new Box()
+  it('allows strangers 50 envelopes at once and then one per second, without affecting contacts', () => {
+    const box = new TestMailbox()
     expect(flood(box, 1, { sender: 'stranger' })).toEqual({ kept: 50, why: 'rate-limited' })
     expect(box.put(1_000)).toMatchObject({ ok: true })
     const refusal = box.put(60, { sender: 'stranger' })
@@ -140,9 +131,9 @@ describe('mailbox rate limit', () => {
     expect(reasonOf(box.put(60, { sender: 'stranger' }))).toBe('ok')
   })
 
-  it('mailbox rate limit: applies to bytes too, and names the time to wait', () => {
+  it('also limits bytes, and says how long to wait', () => {
     const { rates } = DEFAULT_MAILBOX_CONFIG
-    const box = new Box()
+    const box = new TestMailbox()
     const large = { sender: 'stranger', bytes: 256 * KIB } as const
     expect(flood(box, 1, large)).toEqual({ kept: 8, why: 'rate-limited' })
     const refusal = box.put(9, large)
@@ -153,11 +144,11 @@ describe('mailbox rate limit', () => {
     expect(reasonOf(box.put(9, large))).toBe('ok')
   })
 
-  it('mailbox rate limit: refused and repeated envelopes do not count', () => {
+  it('does not count refused or repeated envelopes', () => {
     const two = { perSecond: 0.001, burst: 2 }
-    const box = new Box({
+    const box = new TestMailbox({
       envelopesMax: 4,
-      rates: { ...UNPACED.rates, contact: { envelopes: two, bytes: FREE } },
+      rates: { ...NO_RATE_LIMITS.rates, contact: { envelopes: two, bytes: FREE } },
     })
     for (let n = 0; n < 5; n++) {
       expect(reasonOf(box.put(1, { priority: 'low' }))).toBe('ok')
@@ -171,9 +162,9 @@ describe('mailbox rate limit', () => {
   })
 
   it('mailbox rate limit: stops a contact that floods the mailbox', () => {
-    const small = new Box({ envelopesMax: 100_000 })
+    const small = new TestMailbox({ envelopesMax: 100_000 })
     expect(flood(small, 1, {})).toEqual({ kept: 1_000, why: 'rate-limited' })
-    const large = new Box({ bytesMax: 2 ** 30 })
+    const large = new TestMailbox({ bytesMax: 2 ** 30 })
     expect(flood(large, 1, { bytes: 256 * KIB })).toEqual({ kept: 64, why: 'rate-limited' })
   })
 })
@@ -181,8 +172,8 @@ describe('mailbox rate limit', () => {
 describe('one attacker among unknown senders', () => {
   const first = { sender: 'stranger', bytes: 16 * KIB, ttlMs: 30 * DAY_MS } as const
 
-  it('mailbox quota: large envelopes from many addresses leave room for ten newcomers, and expire first', () => {
-    const box = new Box(UNPACED)
+  it('leaves room for ten newcomers when many addresses send large envelopes, which also expire first', () => {
+    const box = new TestMailbox(NO_RATE_LIMITS)
     for (let n = 100; n < 164; n++) box.put(n, { ...first, source: n, bytes: 256 * KIB })
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
     box.put(11, { ...first, sender: 'contact', bytes: 256 * KIB })
@@ -191,8 +182,8 @@ describe('one attacker among unknown senders', () => {
     expect(flood(box, 200, { ...first, source: 100, bytes: 256 * KIB }).kept).toBe(16)
   })
 
-  it('mailbox rate limit: one address leaves enough for ten newcomers', () => {
-    const box = new Box()
+  it('leaves enough of the rate limit for ten newcomers when one address floods', () => {
+    const box = new TestMailbox()
     expect(flood(box, 100, { ...first, source: 100 }).why).toBe('rate-limited')
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
   })

@@ -1,5 +1,5 @@
-// Tests for every implementation of a mailbox's stores: memory in Node, SQLite in a Durable Object. Each test gets new
-// stores, and uses them synchronously.
+// The compliance suite for a mailbox's stores, run against memory in Node and against SQLite in a Durable
+// Object. Each test gets new stores.
 
 import { describe, expect, it } from 'vitest'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
@@ -17,7 +17,7 @@ export type InStores = (test: (stores: Stores) => void) => void | Promise<void>
 
 const KIB = 1024
 
-/** Returns bytes without repetitions, so that a test detects a wrong position. */
+/** Returns pseudo-random bytes, so that reading from the wrong offset is detected. */
 export function noise(seed: number, length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let state = (seed + 1) * 0x9e37_79b1
@@ -43,6 +43,10 @@ export function storedEnvelopeOf(seq: number, fields: Partial<StoredEnvelope> = 
   }
 }
 
+export function insertAll(store: EnvelopeStore, envelopes: readonly StoredEnvelope[]): void {
+  for (const envelope of envelopes) store.insert(envelope)
+}
+
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
 const headsIn = ({ envelopes }: Stores) => [...envelopes.heads()]
 const prekeysOf = (from: number, count: number) =>
@@ -50,34 +54,34 @@ const prekeysOf = (from: number, count: number) =>
 
 type Tests = Readonly<Record<string, (stores: Stores) => void>>
 
-const LETTERS: Tests = {
-  'has none at first': (stores) => {
+const ENVELOPE_TESTS: Tests = {
+  'starts empty': (stores) => {
     expect(headsIn(stores)).toEqual([])
     expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
   },
 
-  'gives back every field, in a new life too': (stores) => {
+  'returns every field, also after a restart': (stores) => {
     const envelopes = [
       storedEnvelopeOf(1, { priority: 'critical', sender: 'stranger', hour: 0 }),
       storedEnvelopeOf(2, { priority: 'high', expiresAtMs: 0 }),
       storedEnvelopeOf(3, { priority: 'normal', expiresAtMs: 2 ** 52 }),
       storedEnvelopeOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
     ]
-    stores.envelopes.insert(envelopes)
+    insertAll(stores.envelopes, envelopes)
     for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual(envelopes.map(headOf))
   },
 
-  'lists heads in order of seq, whatever order they came in': (stores) => {
-    stores.envelopes.insert([storedEnvelopeOf(7), storedEnvelopeOf(3)])
-    stores.envelopes.insert([storedEnvelopeOf(100), storedEnvelopeOf(5), storedEnvelopeOf(20)])
+  'lists heads by seq, regardless of insertion order': (stores) => {
+    insertAll(stores.envelopes, [storedEnvelopeOf(7), storedEnvelopeOf(3)])
+    insertAll(stores.envelopes, [storedEnvelopeOf(100), storedEnvelopeOf(5), storedEnvelopeOf(20)])
     for (const each of [stores, stores.again()])
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3, 5, 7, 20, 100])
   },
 
-  'keeps envelopes to the byte, up to 256 KiB': (stores) => {
+  'stores envelopes of up to 256 KiB exactly': (stores) => {
     const sizes = [1, 4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB]
     const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
-    stores.envelopes.insert(envelopes)
+    insertAll(stores.envelopes, envelopes)
     for (const each of [stores, stores.again()])
       for (const item of envelopes) {
         const kept = each.envelopes.envelope(headOf(item)) ?? new Uint8Array()
@@ -85,11 +89,11 @@ const LETTERS: Tests = {
       }
   },
 
-  'keeps more at once than one value of a database may hold': (stores) => {
+  'stores more data in total than fits in one database value': (stores) => {
     const envelopes = Array.from({ length: 20 }, (_, at) =>
       storedEnvelopeOf(at + 1, { envelope: noise(at, 256 * KIB) }),
     )
-    stores.envelopes.insert(envelopes)
+    insertAll(stores.envelopes, envelopes)
     expect(headsIn(stores)).toEqual(envelopes.map(headOf))
     for (const item of envelopes) {
       const kept = stores.envelopes.envelope(headOf(item)) ?? new Uint8Array()
@@ -97,19 +101,19 @@ const LETTERS: Tests = {
     }
   },
 
-  'keeps what an envelope was, whatever its buffer is used for later': (stores) => {
+  'copies an envelope, so that the caller can reuse its buffer': (stores) => {
     const message = noise(9, 4 * KIB + 60)
     const item = storedEnvelopeOf(1, { envelope: message.subarray(60), id: message.subarray(0, 16) })
     const [id, envelope] = [item.id.slice(), item.envelope.slice()]
-    stores.envelopes.insert([item])
+    insertAll(stores.envelopes, [item])
     message.fill(0)
     expect(headsIn(stores).map((head) => head.id)).toEqual([id])
     expect(stores.envelopes.envelope({ ...headOf(item), id })).toEqual(envelope)
   },
 
-  'removes those it is told, and no others, for good': (stores) => {
+  'permanently removes exactly the given envelopes': (stores) => {
     const envelopes = [1, 2, 3, 4, 5].map((seq) => storedEnvelopeOf(seq))
-    stores.envelopes.insert(envelopes)
+    insertAll(stores.envelopes, envelopes)
     const gone = [envelopes[3], envelopes[0]].filter((item) => item !== undefined).map(headOf)
     stores.envelopes.remove(gone, NO_MAIL_COUNTS)
     for (const each of [stores, stores.again()]) {
@@ -119,22 +123,22 @@ const LETTERS: Tests = {
     }
   },
 
-  'removes a thousand at once, and what is not there without a word': (stores) => {
+  'removes a thousand envelopes at once, and ignores those that do not exist': (stores) => {
     const envelopes = Array.from({ length: 1_024 }, (_, at) =>
       storedEnvelopeOf(at + 1, { envelope: noise(at, 16) }),
     )
-    stores.envelopes.insert(envelopes)
+    insertAll(stores.envelopes, envelopes)
     stores.envelopes.remove([...envelopes.map(headOf), headOf(storedEnvelopeOf(5_000))], NO_MAIL_COUNTS)
     stores.envelopes.remove(envelopes.map(headOf), NO_MAIL_COUNTS)
     stores.envelopes.remove([], NO_MAIL_COUNTS)
-    stores.envelopes.insert([])
+
     expect(headsIn(stores.again())).toEqual([])
   },
 
-  'keeps what was counted when envelopes were removed, the last of it, in a new life too': (stores) => {
+  'returns the counters saved with the latest removal, also after a restart': (stores) => {
     const counted = (known: number): MailCounts => ({ ...NO_MAIL_COUNTS, known })
     expect(stores.envelopes.counts()).toBeUndefined()
-    stores.envelopes.insert([
+    insertAll(stores.envelopes, [
       storedEnvelopeOf(1),
       storedEnvelopeOf(2),
       storedEnvelopeOf(3),
@@ -150,9 +154,9 @@ const LETTERS: Tests = {
     }
     // Rows with deleted envelopes are filled again, also after a restart. The counters stay.
     const next = stores.again()
-    next.envelopes.insert([storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
+    insertAll(next.envelopes, [storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
     next.envelopes.remove([headOf(storedEnvelopeOf(3))], counted(3))
-    next.envelopes.insert([storedEnvelopeOf(8)])
+    insertAll(next.envelopes, [storedEnvelopeOf(8)])
     for (const each of [next, stores.again()]) {
       expect(each.envelopes.counts()).toEqual(counted(3))
       expect(headsIn(each)).toEqual([5, 6, 7, 8].map((seq) => headOf(storedEnvelopeOf(seq))))
@@ -166,16 +170,16 @@ const LETTERS: Tests = {
     }
   },
 
-  'takes an id and a seq again after they are gone': (stores) => {
-    stores.envelopes.insert([storedEnvelopeOf(1)])
+  'accepts an id and a seq again after they were removed': (stores) => {
+    insertAll(stores.envelopes, [storedEnvelopeOf(1)])
     stores.envelopes.remove([headOf(storedEnvelopeOf(1))], NO_MAIL_COUNTS)
-    stores.envelopes.insert([storedEnvelopeOf(1, { priority: 'low' })])
+    insertAll(stores.envelopes, [storedEnvelopeOf(1, { priority: 'low' })])
     expect(headsIn(stores).map(({ priority }) => priority)).toEqual(['low'])
   },
 }
 
-const OWNERS_THINGS: Tests = {
-  'are none before it is opened, and asking opens nothing': (stores) => {
+const OWNER_TESTS: Tests = {
+  'has no rules or prekeys before it is opened, and reading does not open it': (stores) => {
     const { owner } = stores
     expect(owner.opened).toBe(false)
     expect(owner.access()).toEqual({ keys: [], strangers: true })
@@ -185,7 +189,7 @@ const OWNERS_THINGS: Tests = {
     expect(owner.opened || stores.again().owner.opened).toBe(false)
   },
 
-  'is open once opened, and may be opened again': (stores) => {
+  'stays open, and keeps its rules when opened again': (stores) => {
     stores.owner.open()
     stores.owner.setAccess({ keys: [noise(1, 32)], strangers: false })
     stores.owner.open()
@@ -195,7 +199,7 @@ const OWNERS_THINGS: Tests = {
     }
   },
 
-  'keeps the newest access rules, keys in their order': (stores) => {
+  'stores the latest access rules, with the keys in order': (stores) => {
     stores.owner.open()
     const four = [9, 3, 7, 1].map((seed) => noise(seed, 32))
     for (const rules of [
@@ -223,7 +227,7 @@ const OWNERS_THINGS: Tests = {
     expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
   },
 
-  'draws what is left of the publication before with the head that signed it': (stores) => {
+  'pairs leftover prekeys of the previous publication with the head that signed them': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 2))
@@ -236,7 +240,7 @@ const OWNERS_THINGS: Tests = {
     expect(owner.oneTimeLeft).toBe(1)
   },
 
-  'lets go of publications before the last two': (stores) => {
+  'retains only the last two publications': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 4))
@@ -248,7 +252,7 @@ const OWNERS_THINGS: Tests = {
     expect(owner.drawOneTime()).toBeUndefined()
   },
 
-  'takes a publication whose prekeys are numbered as those before': (stores) => {
+  'accepts a publication that reuses earlier prekey ids': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 2))
@@ -258,7 +262,7 @@ const OWNERS_THINGS: Tests = {
     expect(drawn.map((each) => each?.oneTime)).toEqual([0, 1, 0, 1].map((seed) => noise(seed, 1_300)))
   },
 
-  'keeps the publication there was when the next is refused': (stores) => {
+  'keeps the current publication if the next one is rejected': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 2))
@@ -272,42 +276,28 @@ const OWNERS_THINGS: Tests = {
   },
 }
 
-/** Inserts that a store must refuse after envelope 1. Each of them has envelope 2 too. */
-const REFUSED: Readonly<Record<string, readonly StoredEnvelope[]>> = {
-  'an id that is stored': [storedEnvelopeOf(2), storedEnvelopeOf(3, { id: storedEnvelopeOf(1).id })],
-  'a seq that is stored': [storedEnvelopeOf(2), storedEnvelopeOf(1, { id: storedEnvelopeOf(3).id })],
-  'an id twice': [
-    storedEnvelopeOf(2),
-    storedEnvelopeOf(3),
-    storedEnvelopeOf(4, { id: storedEnvelopeOf(2).id }),
-  ],
-  'a seq twice': [
-    storedEnvelopeOf(2),
-    storedEnvelopeOf(3),
-    storedEnvelopeOf(2, { id: storedEnvelopeOf(4).id }),
-  ],
-  'a seq that is stored, behind many bytes': [
-    ...Array.from({ length: 12 }, (_, at) => storedEnvelopeOf(at + 2, { envelope: noise(at, 256 * KIB) })),
-    storedEnvelopeOf(1, { id: storedEnvelopeOf(99).id }),
-  ],
+/** Envelopes that a store must refuse once it has envelope 1. */
+const REFUSED: Readonly<Record<string, StoredEnvelope>> = {
+  'an id that is already stored': storedEnvelopeOf(2, { id: storedEnvelopeOf(1).id }),
+  'a seq that is already stored': storedEnvelopeOf(1, { id: storedEnvelopeOf(2).id }),
 }
 
-function keepsNothingOf(refused: readonly StoredEnvelope[], stores: Stores): void {
-  stores.envelopes.insert([storedEnvelopeOf(1)])
+function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
+  insertAll(stores.envelopes, [storedEnvelopeOf(1)])
   expect(() => stores.envelopes.insert(refused)).toThrow()
   for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual([headOf(storedEnvelopeOf(1))])
-  expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(2)))).toBeUndefined()
-  stores.envelopes.insert([storedEnvelopeOf(2)])
+  expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toEqual(storedEnvelopeOf(1).envelope)
+  insertAll(stores.envelopes, [storedEnvelopeOf(2)])
   expect(headsIn(stores).length).toBe(2)
 }
 
 /**
- * The machine keeps ids unique. A store need not check that if it costs a second index, and so one more row for each
- * envelope.
+ * Set `guardsIds` to false for a store that does not enforce unique ids. The machine already does, and a
+ * second index would cost one more row write per envelope.
  */
 export function storeCompliance(name: string, inStores: InStores, { guardsIds = true } = {}): void {
   describe(`mailbox store, ${name}: envelopes`, () => {
-    for (const [what, test] of Object.entries(LETTERS)) it(what, () => inStores(test))
+    for (const [what, test] of Object.entries(ENVELOPE_TESTS)) it(what, () => inStores(test))
     for (const [what, envelopes] of Object.entries(REFUSED)) {
       if (what.startsWith('an id') && !guardsIds) continue
       it(`mailbox store: refuses ${what}, and keeps nothing of that insert`, () =>
@@ -316,6 +306,6 @@ export function storeCompliance(name: string, inStores: InStores, { guardsIds = 
   })
 
   describe(`mailbox store, ${name}: access rules and prekeys`, () => {
-    for (const [what, test] of Object.entries(OWNERS_THINGS)) it(what, () => inStores(test))
+    for (const [what, test] of Object.entries(OWNER_TESTS)) it(what, () => inStores(test))
   })
 }

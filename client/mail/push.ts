@@ -1,17 +1,25 @@
 // `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while its pages are closed.
 
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type EdgeAccess, type EdgeRequest, hostOf, type Waypost } from '../../core/index.ts'
-import { deviceOf } from '../index.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type EdgeAccess, type EdgeRequest, hostOf, type Waypost } from '../core/index.ts'
+import { deviceOf } from './index.ts'
 
-/** A new mailbox may need some seconds until it is open. */
+/** A new mailbox can take a few seconds to open, so requests to it are retried. */
 const OPENING_TRIES = 30
 const OPENING_WAIT_MS = 500
 
 /**
- * Subscribes this device. Your service worker then gets a `push` event without data when mail arrives while no page is open.
- * Call it on each start, once the user has allowed notifications. The client needs an `identity`.
+ * Subscribes this device to Web Push. Your service worker then receives a `push` event without data when mail
+ * arrives while no page is open.
+ *
+ * Call it on every start, once the user has allowed notifications. The client needs a persistent `identity`.
+ *
+ * @throws {WaypostError} `not-allowed` if permission is missing or the edge has push disabled, or
+ * `unsupported` if the browser cannot subscribe.
+ * @example
+ * const registration = await navigator.serviceWorker.register('/sw.js')
+ * if ((await Notification.requestPermission()) === 'granted') await enablePush(waypost, registration)
  */
 export async function enablePush(waypost: Waypost, registration: ServiceWorkerRegistration): Promise<void> {
   const { edges, path } = await mailboxOf(waypost, 'enablePush')
@@ -21,7 +29,7 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
       hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
     })
   const keys = await Promise.all(
-    edges.map(async (edge) => String((await (await ask(edge, 'v1/push')).json()).key)),
+    edges.map(async (edge) => String((await (await request(edge, 'v1/push')).json()).key)),
   )
   const [key = '', other] = new Set(keys)
   if (other !== undefined)
@@ -30,7 +38,7 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
     })
   await activated(registration)
   const old = await manager.getSubscription()
-  // A browser refuses a new key while it has a subscription with another.
+  // Browsers refuse to subscribe with a new key while a subscription with another key exists.
   if (old && toBase64url(new Uint8Array(old.options.applicationServerKey ?? new ArrayBuffer(0))) !== key)
     await old.unsubscribe()
   const { endpoint } = await manager
@@ -39,7 +47,7 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
       const isDenied = cause.name === 'NotAllowedError'
       const hint = isDenied
         ? 'Ask with `Notification.requestPermission()` first.'
-        : 'Its push service may be switched off, or out of reach.'
+        : 'Its push service may be disabled or unreachable.'
       throw new WaypostError(
         isDenied ? 'not-allowed' : 'unsupported',
         'enablePush: the browser did not subscribe',
@@ -47,17 +55,25 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
       )
     })
   await Promise.all(
-    edges.map((edge) => ask(edge, path, { method: 'PUT', body: JSON.stringify({ endpoint }) })),
+    edges.map((edge) => request(edge, path, { method: 'PUT', body: JSON.stringify({ endpoint }) })),
   )
 }
 
-/** The edges send no more pushes for this identity to this device. */
+/**
+ * Stops pushes to this device for this identity.
+ *
+ * @example
+ * await disablePush(waypost)
+ */
 export async function disablePush(waypost: Waypost): Promise<void> {
   const { edges, path } = await mailboxOf(waypost, 'disablePush')
-  await Promise.all(edges.map((edge) => ask(edge, path, { method: 'DELETE' })))
+  await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE' })))
 }
 
-/** A browser subscribes only with an active worker. A new worker is still installing. */
+/**
+ * Waits for a newly registered service worker to activate, because browsers only subscribe with an active
+ * one.
+ */
 async function activated({ active, installing, waiting }: ServiceWorkerRegistration): Promise<void> {
   const worker = active ? undefined : (installing ?? waiting)
   while (worker && !['activating', 'activated', 'redundant'].includes(worker.state))
@@ -73,13 +89,13 @@ async function mailboxOf(waypost: Waypost, caller: string) {
   }
 }
 
-async function ask(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
+async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
   for (let tries = 1; ; tries++) {
     const response = await edge.fetch(path, init).catch((cause) => {
       throw new WaypostError('edge-unreachable', `${edge.url.origin} does not answer`, { cause })
     })
     if (response.ok) return response
-    // A proxy may answer with a page instead of JSON. Then the error names the status.
+    // A proxy may respond with HTML instead of JSON, in which case the error only names the status.
     const { code, message = `status ${response.status}` } =
       (await response.json().catch(() => undefined))?.error ?? {}
     if (code === 'quota') throw new WaypostError(code, message)

@@ -1,10 +1,35 @@
-// Asks the edge which devices a peer has. The list is not signed: a false entry gets nothing readable, because the peer signs all prekeys.
+// Looks up a peer's devices at the edge. The list does not need a signature: a forged device could not read
+// anything, because all prekeys are signed by the peer.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/device-limits.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { wallClockMs } from '../core/index.ts'
-import { type DeviceAddress, deviceAddress } from './address.ts'
 import type { MailServers } from './mailboxes.ts'
+
+/**
+ * How long a peer's device list is cached for messages sent over a link. Fetching it each time would cost
+ * more than the message.
+ */
+const MAIL_DEVICE_CACHE_MS = 60_000
+
+// Addresses of individual devices. Sessions, access keys and mailboxes belong to a device rather than to a
+// peer.
+
+/**
+ * `<peer>.<device>`, or just `<peer>` for an owner without a device id. A device id is random, and is
+ * formatted like a PeerId.
+ */
+export type DeviceAddress = string
+
+export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
+  return device === peer ? peer : `${peer}.${device}`
+}
+
+export function splitAddress(address: DeviceAddress): { readonly peer: PeerId; readonly device: PeerId } {
+  const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
+  return { peer, device }
+}
 
 /** Undefined if the edge did not answer. */
 type Addresses = readonly DeviceAddress[] | undefined
@@ -12,21 +37,24 @@ type Addresses = readonly DeviceAddress[] | undefined
 interface Lookup {
   readonly askedAtMs: number
   readonly addresses: Promise<Addresses>
-  /** The last known answer, if the edge gave none this time. */
+  /** Whether the peer has several devices. Falls back to the last known answer if this lookup fails. */
   readonly hasSeveral: Promise<boolean>
-  /** The newest answer that has arrived, to this lookup or an earlier one. */
+  /** The latest answer received so far, from this lookup or an earlier one. */
   knownAnswer: boolean | undefined
 }
 
 export class DeviceDirectory {
   readonly #servers: () => MailServers
-  readonly #lookups = new Map<PeerId, Lookup>()
+  readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
 
   constructor(servers: () => MailServers) {
     this.#servers = servers
   }
 
-  /** Returns a list that is newer than the message. Messages that wait together share one request. */
+  /**
+   * Returns a device list fetched after the message was sent. Messages that are queued together share one
+   * request.
+   */
   async addressesOf(peer: PeerId, sentAtMs: number): Promise<Addresses> {
     return (await this.#since(peer, sentAtMs)?.addresses) ?? this.#lookUp(peer).addresses
   }
@@ -35,14 +63,17 @@ export class DeviceDirectory {
     return (this.#since(peer, 0) ?? this.#lookUp(peer)).hasSeveral
   }
 
-  /** Returns the newest answer of `hasSeveral` without waiting, and refreshes it if it is old. Undefined until the first answer. */
+  /**
+   * Returns the latest answer of `hasSeveral` without waiting, and refreshes it if it is stale. Undefined
+   * until the first answer arrives.
+   */
   isKnownToHaveSeveral(peer: PeerId): boolean | undefined {
     return (this.#since(peer, 0) ?? this.#lookUp(peer)).knownAnswer
   }
 
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
-    if (known === undefined || known.askedAtMs > wallClockMs()) return undefined // The clock may be set back.
+    if (known === undefined || known.askedAtMs > wallClockMs()) return undefined // The clock may have been set back.
     return known.askedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS) ? known : undefined
   }
 
@@ -54,7 +85,7 @@ export class DeviceDirectory {
       return lookup.knownAnswer
     })
     const lookup: Lookup = { askedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }
-    if (this.#lookups.size >= MAIL_PEERS_MAX) this.#lookups.clear()
+
     this.#lookups.set(peer, lookup)
     return lookup
   }

@@ -1,8 +1,11 @@
-// The key with which an edge signs its pushes (VAPID, RFC 8292). It is derived from PUSH_SECRET, so an operator needs no key tool.
+// The key with which an edge signs its pushes (VAPID, RFC 8292). It is derived from PUSH_SECRET, so operators
+// do not have to generate a key pair.
 
-import { utf8 } from '../../../core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../core/base/encoding.ts'
-import { VAPID_LIFETIME_S } from '../limits.ts'
+import { utf8 } from '../../core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
+
+/** RFC 8292 allows at most 24 hours. */
+const VAPID_LIFETIME_S = 12 * 3_600
 
 /** The parts of WebCrypto that are used here. */
 export interface VapidSubtle {
@@ -18,7 +21,10 @@ export interface VapidSubtle {
   sign(algorithm: object, key: object, data: Uint8Array): Promise<ArrayBuffer>
 }
 
-/** PKCS #8 of a P-256 key, up to its private number. The runtime computes the public key. */
+/**
+ * The PKCS #8 encoding of a P-256 key, up to the private scalar. The runtime computes the public key on
+ * import.
+ */
 const PKCS8_START = 'MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCA'
 const UNCOMPRESSED_POINT = 4
 
@@ -35,7 +41,7 @@ export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
   const publicKey = toBase64url(Uint8Array.of(UNCOMPRESSED_POINT, ...bytesOf(x), ...bytesOf(y)))
   return {
     publicKey,
-    /** Returns the header `Authorization` for the origin of a push service. `contact` is the origin of the edge. */
+    /** Returns the `Authorization` header for a push service's origin. `contact` is the edge's origin. */
     async authorization(service: string, contact: string, nowMs: number): Promise<string> {
       const claims = { aud: service, sub: contact, exp: Math.floor(nowMs / 1_000) + VAPID_LIFETIME_S }
       const signed = `${partOf({ typ: 'JWT', alg: 'ES256' })}.${partOf(claims)}`

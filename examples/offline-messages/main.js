@@ -1,4 +1,4 @@
-// Letters to a friend who may be offline. The edge keeps them, and cannot read them.
+// Messages to a friend who may be offline. The edge stores them, but cannot read them.
 import { connect } from 'waypost'
 
 const form = document.querySelector('form')
@@ -6,13 +6,13 @@ const form = document.querySelector('form')
 function show(text) {
   const line = document.createElement('li')
   line.textContent = text
-  document.querySelector('#letters').append(line)
+  document.querySelector('#messages').append(line)
   return line
 }
 
 // Kept on this device, so this page has the same id tomorrow.
 const waypost = await connect('/edge', { identity: 'me' })
-const mail = waypost.channel('letters')
+const mail = waypost.channel('messages')
 mail.on('message', (text, { from }) => {
   show(`Friend: ${text}`)
   writeTo(from.id)

@@ -1,0 +1,104 @@
+// Tracks when a mailbox's owner was last seen: stores the owner's device list, and detects abandoned mailboxes so
+// that their storage and metrics can be deleted.
+
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { ownerCost } from '../../protocol/mail/cost.ts'
+import {
+  type ListedDevice,
+  mailboxObjectName,
+  parseMailboxName,
+  slotFor,
+} from '../../protocol/mail/mailbox/devices.ts'
+import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
+import type { Alarm } from '../core/alarm.ts'
+import type { MetricsReporter } from '../core/metrics-reporter.ts'
+
+/** The owner's last visit is stored with this precision, because each write costs a row. */
+const MAILBOX_VISIT_PRECISION_MS = 7 * 24 * 3_600_000
+
+const DEVICES_KEY = 'devices'
+/** A device's last-seen time is only rewritten after this long, to save row writes. */
+export const SEEN_PRECISION_MS = 3_600_000
+
+export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevice[] {
+  return kv.get<ListedDevice[]>(DEVICES_KEY) ?? []
+}
+
+/**
+ * Adds a device or updates its last-seen time. `hasEvicted` is true if it took over another device's slot.
+ */
+export function storeDevice(storage: DurableObjectStorage, id: string, nowMs: number) {
+  const devices = [...storedDevices(storage)]
+  const slot = slotFor(devices, id)
+  const before = devices[slot]
+  devices[slot] = { id, seenAtMs: nowMs }
+  storage.kv.put(DEVICES_KEY, devices)
+  return { slot, hasEvicted: before !== undefined && before.id !== id }
+}
+
+export interface MailboxNamespace {
+  getByName(name: string): { opened(): Promise<boolean> }
+}
+
+const EXPIRY_KEY = 'abandonedAtMs'
+
+export class MailboxExpiry {
+  readonly #ctx: DurableObjectState
+  readonly #alarm: Alarm
+  readonly #mailboxes: MailboxNamespace
+  readonly #reporter: MetricsReporter
+
+  constructor(ctx: DurableObjectState, alarm: Alarm, mailboxes: MailboxNamespace, reporter: MetricsReporter) {
+    this.#ctx = ctx
+    this.#alarm = alarm
+    this.#mailboxes = mailboxes
+    this.#reporter = reporter
+  }
+
+  /**
+   * Records a visit by the owner. Postponing the expiry is charged, so that one address cannot keep any number
+   * of mailboxes alive for free. The first expiry is included in the cost of the mailbox.
+   */
+  noteVisit(budget: Budget, payer: Payer): void {
+    const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
+    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return void this.#postpone()
+    this.#ctx.waitUntil(budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()))
+  }
+
+  /** Returns the time at which the mailbox will count as abandoned. */
+  #postpone(): number {
+    const { kv } = this.#ctx.storage
+    const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
+    if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return storedMs
+    const atMs = Date.now() + MAILBOX_ABANDONED_MS + MAILBOX_VISIT_PRECISION_MS
+    kv.put(EXPIRY_KEY, atMs)
+    this.#alarm.noLaterThan(atMs)
+    return atMs
+  }
+
+  /**
+   * Calls `erase` if the mailbox is abandoned, and otherwise sets the next alarm. Call this only when the
+   * mailbox is empty.
+   */
+  async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
+    const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()
+    if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
+    // Block other requests, so that no put is confirmed between this decision and the deletion.
+    await this.#ctx.blockConcurrencyWhile(async () => {
+      const isReleased = async () => !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
+      if (await isReleased().catch(() => false)) await erase()
+      else this.#alarm.noLaterThan(Date.now() + MAILBOX_VISIT_PRECISION_MS)
+    })
+  }
+
+  /** Returns true if this mailbox holds the device list and another device's mailbox still exists. */
+  async #isNeeded(): Promise<boolean> {
+    const mailbox = parseMailboxName(this.#ctx.id.name)
+    if (mailbox === undefined || this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id))
+      return false
+    for (let slot = 1; slot < storedDevices(this.#ctx.storage).length; slot++)
+      if (await this.#mailboxes.getByName(mailboxObjectName(mailbox.network, mailbox.id, slot)).opened())
+        return true
+    return false
+  }
+}

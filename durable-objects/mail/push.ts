@@ -1,0 +1,112 @@
+// Web Push for a mailbox: wakes the owner's device when mail arrives while it is offline. The push has no
+// content.
+
+import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
+import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
+
+/** An offline device gets at most one push in this period, however much mail arrives. */
+const PUSH_EVERY_MS = 600_000
+/** The shorter quiet period that applies after the push service failed to accept a push. */
+const PUSH_RETRY_MS = 30_000
+const PUSH_TIMEOUT_MS = 5_000
+/** How long the push service stores a push for a device that is switched off. */
+const PUSH_TTL_S = 7 * 86_400
+
+export type PushSettings = Given<typeof PUSH_SETTINGS>
+
+interface Stored extends Subscription {
+  /** No push is sent before this time. */
+  readonly quietUntilMs: number
+}
+
+const KEY = 'push'
+/** Stored in place of a deleted subscription, so that unsubscribing does not reset the quiet period. */
+const NONE: Subscription = { endpoint: '', contact: '' }
+/** The statuses with which a push service reports that a subscription has ended. */
+const GONE = [404, 410]
+
+export class Pusher {
+  readonly #ctx: DurableObjectState
+  readonly #settings: PushSettings
+
+  constructor(ctx: DurableObjectState, settings: PushSettings) {
+    this.#ctx = ctx
+    this.#settings = settings
+  }
+
+  /**
+   * Replaces or deletes the subscription, without resetting the quiet period. The Worker has already checked
+   * the caller and the endpoint.
+   */
+  subscribe(subscription: Subscription | null): void {
+    if (!this.#settings.PUSH_SECRET) return
+    const { kv } = this.#ctx.storage
+    const quietUntilMs = kv.get<Stored>(KEY)?.quietUntilMs ?? 0
+    if (subscription === null && quietUntilMs <= Date.now()) kv.delete(KEY)
+    else if (this.#stored?.endpoint !== subscription?.endpoint)
+      this.#store(subscription ?? NONE, quietUntilMs)
+  }
+
+  /** The rows that `notify` may write: starting the quiet period, shortening it on failure, and ending it. */
+  get rowsPerPush(): number {
+    return this.#stored === undefined ? 0 : 3
+  }
+
+  /** Sends a push, unless the device has no subscription or has had one recently. */
+  notify(): void {
+    const stored = this.#stored
+    if (stored === undefined || stored.quietUntilMs > Date.now()) return
+    this.#store(stored, Date.now() + PUSH_EVERY_MS)
+    this.#ctx.waitUntil(this.#push(stored))
+  }
+
+  /** Ends the quiet period, so that the next message after the owner leaves causes a push. */
+  ownerConnected(): void {
+    const stored = this.#stored
+    if (stored !== undefined && stored.quietUntilMs > Date.now()) this.#store(stored, 0)
+  }
+
+  /** Deletes the subscription of a device that no longer owns this mailbox. */
+  deviceReplaced(): void {
+    if (this.#stored !== undefined) this.#ctx.storage.kv.delete(KEY)
+  }
+
+  get #stored(): Stored | undefined {
+    if (!this.#settings.PUSH_SECRET) return undefined
+    const stored = this.#ctx.storage.kv.get<Stored>(KEY)
+    return stored?.endpoint === NONE.endpoint ? undefined : stored
+  }
+
+  #store({ endpoint, contact }: Subscription, quietUntilMs: number): void {
+    this.#ctx.storage.kv.put(KEY, { endpoint, contact, quietUntilMs })
+  }
+
+  async #push(subscription: Subscription): Promise<void> {
+    const status = await this.#send(subscription).catch(() => undefined)
+    if (this.#stored?.endpoint !== subscription.endpoint || (status !== undefined && status < 300)) return
+    if (GONE.includes(status ?? 0)) this.#ctx.storage.kv.delete(KEY)
+    else this.#store(subscription, Date.now() + PUSH_RETRY_MS)
+  }
+
+  async #send({ endpoint, contact }: Subscription): Promise<number | undefined> {
+    const { PUSH_SECRET: secret, PUSH_SERVICES: services } = readSettings(PUSH_SETTINGS, this.#settings)
+    const { origin } = new URL(endpoint)
+    if (secret === undefined || !isPushService(services, origin)) return undefined
+    const key = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
+    const answer = await fetch(endpoint, {
+      method: 'POST',
+      // The push service replaces an undelivered push that has the same topic.
+      headers: {
+        Authorization: await key.authorization(origin, contact, Date.now()),
+        TTL: `${PUSH_TTL_S}`,
+        Topic: 'mail',
+      },
+      body: new Uint8Array(),
+      redirect: 'manual',
+      signal: AbortSignal.timeout(PUSH_TIMEOUT_MS),
+    })
+    await answer.body?.cancel()
+    return answer.status
+  }
+}

@@ -1,0 +1,193 @@
+// The limits that decide whether a mailbox accepts a put: valid sizes, lifetimes, rate limits and storage space.
+// Stored envelopes are never evicted to make room, because their senders have received a confirmation.
+
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { FULL, take } from '../../core/base/token-bucket.ts'
+import { DAY_MS, HOUR_MS, KIB } from '../../core/base/units.ts'
+import { ENVELOPE_ID_BYTES, type MailRefusal } from '../frames.ts'
+import {
+  MAIL_ENVELOPE_BYTES_MAX,
+  MAIL_ENVELOPE_CLASSES,
+  MAIL_TTL_MAX_MS,
+  MAIL_TTL_MIN_MS,
+  MAIL_TTL_MS,
+} from '../limits.ts'
+import type { MailboxConfig } from './config.ts'
+import type { EnvelopeHead, Put, PutOutcome, SenderKind } from './types.ts'
+
+/**
+ * The share of a mailbox that a priority and all lower ones can fill together. The rest is reserved for more
+ * urgent messages, because stored envelopes are never evicted.
+ */
+export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
+/** The share of a mailbox that all strangers together can fill, at any priority. */
+const MAILBOX_STRANGERS_SHARE = 0.25
+/** The share of the strangers' space that one network address can fill. */
+const MAILBOX_SOURCE_SHARE = 0.25
+/** The share of the strangers' rate limits that one network address can use. */
+const MAILBOX_SOURCE_RATE_SHARE = 0.5
+/** The envelope size of a short first message. Anything bigger counts as large. */
+const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
+/** The share of the strangers' space that large envelopes can fill. */
+const MAILBOX_LARGE_SHARE = 0.5
+/** A stranger's large envelope is stored for at most the default TTL. */
+const MAILBOX_LARGE_TTL_MS = MAIL_TTL_MS
+
+type Refused = Extract<PutOutcome, { ok: false }>
+
+export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
+  return { ok: false, reason, retryAfterMs }
+}
+
+/** Returns a refusal if the envelope has an invalid size, or if its id is malformed. */
+export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refused | undefined {
+  if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return refused('too-large')
+  const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
+  return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length) ? undefined : refused('malformed')
+}
+
+/**
+ * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded up to the
+ * hour, so that the expiry does not reveal the exact time of arrival.
+ */
+export function expiryOf(ttlMs: number, nowMs: number): number {
+  const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
+  const endMs = nowMs + inBounds
+  return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
+}
+
+/** Returns the TTL to use for a put, which is capped for a stranger's large envelope. */
+export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
+  const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
+  return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
+}
+
+/** The token buckets of one kind of sender or of one source address (token-bucket.ts). */
+interface Buckets {
+  readonly envelopes: number
+  readonly bytes: number
+}
+
+/** The updated buckets that a put would leave behind. */
+type Charge = Map<SenderKind | number, Buckets>
+
+/** The senders' rate limits. A put is only charged once it has been stored, so failed puts cost nothing. */
+export class RateLimits {
+  readonly #rates: MailboxConfig['rates']
+  readonly #buckets: Charge = new Map()
+
+  constructor(rates: MailboxConfig['rates']) {
+    this.#rates = rates
+  }
+
+  /** Returns the charge to pass to `commit`, or a refusal if the put exceeds a limit. */
+  check({ sender, source, envelope }: Put, nowMs: number): Charge | Refused {
+    const rates = this.#rates[sender]
+    const charge: Charge = new Map()
+    for (const payer of source === undefined ? [sender] : [source, sender]) {
+      const paid = this.#buckets.get(payer) ?? { envelopes: FULL, bytes: FULL }
+      const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
+      const byCount = take(paid.envelopes, rates.envelopes, 1 / share, nowMs)
+      const byBytes = take(paid.bytes, rates.bytes, envelope.length / share, nowMs)
+      if (!byCount.ok || !byBytes.ok) {
+        const waits = [byCount, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
+        return refused('rate-limited', Math.max(...waits))
+      }
+      charge.set(payer, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
+    }
+    return charge
+  }
+
+  /** Applies a charge, and drops the buckets that have filled up again. */
+  commit(charge: Charge, nowMs: number): void {
+    for (const [payer, buckets] of charge) this.#buckets.set(payer, buckets)
+    for (const [payer, { envelopes, bytes }] of this.#buckets)
+      if (Math.max(envelopes, bytes) <= nowMs) this.#buckets.delete(payer)
+  }
+}
+
+interface Amount {
+  envelopes: number
+  bytes: number
+}
+
+export type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
+
+const zeroByPriority = (): Record<Priority, Amount> => ({
+  critical: { envelopes: 0, bytes: 0 },
+  high: { envelopes: 0, bytes: 0 },
+  normal: { envelopes: 0, bytes: 0 },
+  low: { envelopes: 0, bytes: 0 },
+})
+
+/**
+ * A stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved for urgent
+ * messages.
+ */
+const countedAs = ({ priority, sender }: Measured): Priority => (sender === 'stranger' ? 'low' : priority)
+
+type Group = number | 'large'
+
+/**
+ * Returns the groups that a stranger's envelope counts towards. Each group can fill only part of the
+ * strangers' share.
+ */
+function groupsOf({ sender, source, bytes }: Measured): Group[] {
+  if (sender !== 'stranger') return []
+  const groups: Group[] = source === undefined ? [] : [source]
+  return bytes > MAILBOX_SMALL_BYTES_MAX ? [...groups, 'large'] : groups
+}
+
+export class Usage {
+  readonly total: Amount = { envelopes: 0, bytes: 0 }
+  readonly strangers: Amount = { envelopes: 0, bytes: 0 }
+  readonly of = zeroByPriority()
+  readonly #counted = zeroByPriority()
+  readonly #groups = new Map<Group, Readonly<Amount>>()
+
+  add(envelope: Measured): void {
+    this.#change(envelope, 1)
+  }
+
+  remove(envelope: Measured): void {
+    this.#change(envelope, -1)
+  }
+
+  /**
+   * Returns true if the envelope fits within all limits. It counts towards the share of its own priority and
+   * of every more urgent one and, if it is from a stranger, towards the strangers' share.
+   */
+  hasRoomFor(envelope: Measured, max: Readonly<Amount>): boolean {
+    const fits = (used: Readonly<Amount>, share: number) =>
+      used.envelopes + 1 <= max.envelopes * share && used.bytes + envelope.bytes <= max.bytes * share
+    if (envelope.sender === 'stranger' && !fits(this.strangers, MAILBOX_STRANGERS_SHARE)) return false
+    for (const group of groupsOf(envelope)) {
+      const used = this.#groups.get(group)
+      const part = group === 'large' ? MAILBOX_LARGE_SHARE : MAILBOX_SOURCE_SHARE
+      // Always allow a group's first envelope, so that even the smallest mailbox accepts one.
+      if (used !== undefined && !fits(used, MAILBOX_STRANGERS_SHARE * part)) return false
+    }
+    const atOrBelow = { ...this.total }
+    for (const each of PRIORITIES) {
+      if (!fits(atOrBelow, MAILBOX_SHARES[each])) return false
+      if (each === countedAs(envelope)) break
+      atOrBelow.envelopes -= this.#counted[each].envelopes
+      atOrBelow.bytes -= this.#counted[each].bytes
+    }
+    return true
+  }
+
+  #change(envelope: Measured, by: 1 | -1): void {
+    for (const group of groupsOf(envelope)) {
+      const { envelopes = 0, bytes = 0 } = this.#groups.get(group) ?? {}
+      if (envelopes + by === 0) this.#groups.delete(group)
+      else this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * envelope.bytes })
+    }
+    const amounts = [this.total, this.of[envelope.priority], this.#counted[countedAs(envelope)]]
+    if (envelope.sender === 'stranger') amounts.push(this.strangers)
+    for (const amount of amounts) {
+      amount.envelopes += by
+      amount.bytes += by * envelope.bytes
+    }
+  }
+}

@@ -1,0 +1,81 @@
+// Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
+
+import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { ownerCost } from '../../protocol/mail/cost.ts'
+import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
+import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
+import { pay } from '../core/budget.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import { base64url, json, object, peerId, text } from '../core/schema.ts'
+import { deviceMailbox, mailboxQuery, NO_STORE, OWNER, refuseUnknownDevice } from './admission.ts'
+
+const ENDPOINT_LENGTH_MAX = 2_048
+
+const ofOwner = { access: OWNER, path: { id: peerId }, query: mailboxQuery } as const
+
+export const pushRoutes: Routes = {
+  'GET /v1/push': {
+    summary: 'Get the public key with which this edge signs pushes',
+    access: 'public',
+    answers: { 200: json("A browser's `applicationServerKey`", object({ key: base64url })) },
+    errors: { 501: ['push-off'] },
+    handler: publicKey,
+  },
+  'PUT /v1/mailboxes/:id/push': {
+    ...ofOwner,
+    summary: 'Subscribe to an empty push when mail arrives while the owner is offline',
+    body: json(
+      "The `endpoint` of the browser's `PushSubscription`",
+      object({ endpoint: text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
+    ),
+    bytesMax: 2 * ENDPOINT_LENGTH_MAX,
+    answers: { 204: { description: 'The subscription has replaced any earlier one for this device' } },
+    errors: { 404: ['no-such-mailbox'], 501: ['push-off'] },
+    handler: subscribe,
+  },
+  'DELETE /v1/mailboxes/:id/push': {
+    ...ofOwner,
+    summary: 'Unsubscribe from pushes',
+    answers: { 204: { description: 'The device has no subscription' } },
+    errors: { 404: ['no-such-mailbox'] },
+    handler: (c) => store(c, null),
+  },
+}
+
+const settingsOf = (c: EdgeContext) => readSettings(PUSH_SETTINGS, c.env as Given<typeof PUSH_SETTINGS>)
+const refuseOff = (c: EdgeContext) =>
+  refuse(c, 501, 'push-off', 'push is disabled on this edge; set the secret PUSH_SECRET to enable it')
+
+async function publicKey(c: EdgeContext): Promise<Response> {
+  const { PUSH_SECRET: secret } = settingsOf(c)
+  if (secret === undefined) return refuseOff(c)
+  const { publicKey: key } = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
+  return c.json({ key }, 200, NO_STORE)
+}
+
+async function subscribe(c: EdgeContext): Promise<Response> {
+  const { PUSH_SECRET: secret, PUSH_SERVICES: services } = settingsOf(c)
+  if (secret === undefined) return refuseOff(c)
+  const url = URL.parse((c.get('body') as { endpoint: string }).endpoint)
+  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '')
+    return refuse(
+      c,
+      400,
+      'malformed',
+      `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`,
+    )
+  if (!isPushService(services, url.origin))
+    return refuse(c, 400, 'malformed', `${url.origin} is not a known push service; add it to PUSH_SERVICES`)
+  return store(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
+}
+
+async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
+  const mailbox = await deviceMailbox(c)
+  if (mailbox === undefined || !(await mailbox.opened())) return refuseUnknownDevice(c)
+  // The cost of subscribing includes the later deletion. Its bytes are covered by the cost of the mailbox,
+  // because each subscription replaces the previous one.
+  if (subscription !== null) await pay(c, ownerCost(3))
+  await mailbox.subscribe(subscription)
+  return c.body(null, 204)
+}
