@@ -8,6 +8,7 @@ import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { SILENT_SOCKETS_MAX } from '../../protocol/node/limits.ts'
 import { FrameSocket } from './frame-socket.ts'
 
+/** A socket is closed if it has not sent its first frame within this time. */
 const FIRST_FRAME_MS = 5_000
 
 export const KEY_BYTES = 16

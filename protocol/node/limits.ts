@@ -7,7 +7,7 @@ export const UNSENT_BYTES_MAX = 16 * MIB
 /** A datagram is dropped if this many bytes are already queued ahead of it. */
 export const DATAGRAM_QUEUE_BYTES_MAX = 256 * KIB
 /**
- * Most sockets that may be waiting to send their first frame, and how long they may take. Beyond the limit, the oldest socket
+ * Most sockets that may be waiting to send their first frame. Beyond the limit, the oldest socket
  * from the busiest address is closed.
  */
 export const SILENT_SOCKETS_MAX = 128
@@ -18,9 +18,9 @@ export const ADDRESSES_MAX = 8
 /** Requested lifetime of a port mapping. The mapping is renewed halfway through the lifetime that the router grants. */
 export const LEASE_SECONDS = 3_600
 
-/** How often peer sources are queried, and the timeout of each query. */
+/** How often peer sources are queried. */
 export const SOURCE_PERIOD_MS = 30_000
-/** Most addresses taken from one source, and most peers per finder. The rest are ignored. */
+/** Most addresses taken from one source. The rest are ignored. */
 export const SOURCE_ADDRESSES_MAX = 64
 /** Initial backoff before redialling an address at which no peer was found. It doubles up to SOURCE_PERIOD_MS. */
 export const REDIAL_MS = 1_000

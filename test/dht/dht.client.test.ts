@@ -272,7 +272,7 @@ it('returns the same object from openDht() for the same client', async () => {
 
 describe('DHT argument errors', () => {
   it.each<[string, (peer: DhtPeer) => Promise<unknown>, new () => Error, RegExp]>([
-    ['no bytes', ({ dht }) => dht.put(loosely('text')), TypeError, /put: takes bytes/],
+    ['no bytes', ({ dht }) => dht.put(loosely('text')), TypeError, /put: the content must be/],
     [
       'a misspelt option',
       ({ dht }) => dht.put(new Uint8Array(1), loosely({ ttl: 1 })),
@@ -306,7 +306,7 @@ describe('DHT argument errors', () => {
       'a CID of what is no file',
       ({ dht }) => dht.get('bafyreigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi'),
       RangeError,
-      /get: the CID must be/,
+      /get: the CID must refer to/,
     ],
     ['no CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: expected 1 to/],
     ['a limit of none', ({ dht }) => dht.providers(NOBODYS, { limit: 0 }), RangeError, /providers: limit/],
@@ -330,7 +330,7 @@ describe('DHT argument errors', () => {
       TypeError,
       /get: onProgress/,
     ],
-  ])('DHT: rejects an invalid argument (%s)', async (_, act, kind, message) => {
+  ])('are thrown for an invalid argument (%s)', async (_, act, kind, message) => {
     const error = await act(await connects()).catch((problem: unknown) => problem)
     expect(error).toBeInstanceOf(kind)
     expect((error as Error).message).toMatch(message)

@@ -169,7 +169,7 @@ it('refuses a peer whose id differs from the one in its address, and ids that `a
   await expect
     .poll(() => alice.events.join())
     .toContain(`a different peer answered at this address: ${bob.waypost.id}`)
-  await expect.poll(() => alice.events.join()).toContain('accept this id?')
+  await expect.poll(() => alice.events.join()).toContain('accepts this id')
   expect([alice, bob, carol].flatMap(({ finder }) => finder.peers)).toEqual([])
 })
 
@@ -250,7 +250,7 @@ it('reports only a few addresses, and no system ports, from an mDNS flood by one
 
 it('explains what is wrong with invalid arguments to findPeers', async () => {
   const waypost = await openNode(NO_EDGE, { webrtc: false, token: () => 'token' })
-  expect(() => findPeers(waypost, 'group')).toThrow('needs `accept`')
+  expect(() => findPeers(waypost, 'group')).toThrow('must set `accept`')
   expect(() => findPeers(waypost, '')).toThrow('name of the group')
   expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow('must hold addresses')
   expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() of 'waypost/node'")

@@ -149,5 +149,5 @@ it('explains what is wrong with invalid options to connect', async () => {
   await expect(connect(edge.url, { port: 70_000 })).rejects.toThrow(RangeError)
   await expect(connect(edge.url, { prot: 1 } as NodeOptions)).rejects.toThrow("Did you mean 'port'")
   await expect(connect(edge.url, { relayOnly: true, portMapping: true })).rejects.toThrow('need TCP')
-  await expect(connect('/edge')).rejects.toThrow('needs a whole URL')
+  await expect(connect('/edge')).rejects.toThrow('must be an absolute URL')
 })

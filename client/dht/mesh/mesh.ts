@@ -4,7 +4,6 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type PeerId, parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -375,17 +374,14 @@ function recordOf({ items: [best] }: LookupResult): DhtAnswer {
   return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
 }
 
-/** Several providers may share a head, because one signature covers many keys. */
+/** Every provider of a key has signed its own head, even if their lists are identical and so have the same Merkle root. */
 function providersOf({ items }: LookupResult, limit: number): DhtAnswer {
   const heads: Uint8Array[] = []
-  const indices = new Map<string, number>()
   const providers = items.slice(0, limit).flatMap(({ bytes, expiresAtMs, peer }) => {
     const read = readProvidedKey(bytes)
     if (read === undefined || peer === undefined) return []
-    const root = toBase64url(read.head.root)
-    const head = indices.get(root) ?? heads.push(read.head.bytes) - 1
-    indices.set(root, head)
-    return [{ peer, head, index: read.provided.index, path: read.provided.path, expiresAtMs }]
+    const { index, path } = read.provided
+    return [{ peer, head: heads.push(read.head.bytes) - 1, index, path, expiresAtMs }]
   })
   return { kind: 'providers', heads, providers }
 }

@@ -24,6 +24,7 @@ const MESH_COPIES_DISCOUNTED = 10
  * version.
  */
 const MESH_QUORUM = 3
+/** Timeout of a whole lookup. */
 export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {

@@ -86,14 +86,15 @@ export class MeshRepublisher {
 
   /** Adds a record, which is due for publication immediately. */
   add(publication: MeshPublication, nowMs: number): void {
-    const name = toBase64url(publication.key)
+    // A key can have both a record and a provider entry, such as a value that its owner also provides.
+    const name = publication.itemKind + toBase64url(publication.key)
     if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
     this.#publications.set(name, { ...publication, dueAtMs: nowMs })
   }
 
   remove(key: Key): void {
-    this.#publications.delete(toBase64url(key))
+    for (const itemKind of ['record', 'provided']) this.#publications.delete(itemKind + toBase64url(key))
   }
 
   /** Delays the records that are due, because too many are being stored. */

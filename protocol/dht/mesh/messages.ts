@@ -7,6 +7,7 @@ import type { Key } from '../types.ts'
 import { MESH_HOPS_MAX, MESH_NODES_MAX, MESH_PATH_MS, MESH_PROVIDERS_MAX } from './limits.ts'
 import { NODE_BYTES } from './types.ts'
 
+/** Most detours that a request may ask for. */
 const MESH_DETOURS_MAX = 8
 /** The largest record, which allows for a 64 KiB value with its header, or for a signed name. */
 const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB

@@ -14,6 +14,7 @@ import {
   SIGNED_TAG,
 } from './signed-record.ts'
 
+/** Maximum size of an IPNS name's multihash. An Ed25519 key needs 38 bytes. */
 const DHT_IPNS_NAME_BYTES_MAX = 64
 
 // ---- values

@@ -125,8 +125,7 @@ export const SHARD_HELD_MAX = 1_024
  */
 const SHARD_ROUNDS_MAX = 3
 /**
- * The `retryAfterMs` of requests that fail because of the parent or the store, and of writes to a full shard that cannot
- * split.
+ * The `retryAfterMs` of requests that fail because of the parent or the store.
  */
 export const SHARD_RETRY_MS = 250
 

@@ -87,6 +87,7 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
   return true
 }
 
+/** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
 /** Most providers stored per key, which is more than any client tries. Beyond this, a new provider evicts another. */
 export const SHARD_PROVIDERS_MAX = 64

@@ -75,6 +75,15 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     await expect.poll(async () => (await bob.dht.providers(cid)).map(({ peer }) => peer)).toEqual([alice.id])
   })
 
+  it('finds every provider when several peers provide the same CID', async () => {
+    const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
+    away = true
+    const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
+    await Promise.all([alice.dht.provide(cid), bob.dht.provide(cid)])
+    const providers = async () => (await carol.dht.providers(cid)).map(({ peer }) => peer).sort()
+    await expect.poll(providers).toEqual([alice.id, bob.id].sort())
+  })
+
   it('answers `not-found`, while a client without neighbours gets `edge-unreachable`', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     const alone = await openPeer(edge.url)

@@ -253,4 +253,14 @@ describe('republisher of the mesh', () => {
     expect(published.takeDue(3 * MESH_REPUBLISH_MS, 3 * MESH_REPUBLISH_MS, 0)).toBeUndefined()
     expect(published.wakeAtMs).toBeUndefined()
   })
+
+  it('keeps republishing a value after its key is also provided, and retracts both together', () => {
+    const published = new MeshRepublisher()
+    for (const itemKind of ['record', 'provided'] as const)
+      published.add({ itemKind, key: ORIGIN, item: item({ expiresAtMs: MESH_REPUBLISH_MS }) }, 0)
+    const due = [published.takeDue(0, 0, 0.5), published.takeDue(0, 0, 0.5)]
+    expect(due.map((publication) => publication?.itemKind)).toEqual(['record', 'provided'])
+    published.remove(ORIGIN)
+    expect(published.wakeAtMs).toBeUndefined()
+  })
 })

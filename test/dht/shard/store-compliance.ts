@@ -71,7 +71,7 @@ function round(store: ShardStore, rows: number, nowMs: number) {
 type Tests = Readonly<Record<string, (shelf: Shelf) => void>>
 
 const TESTS: Tests = {
-  'has nothing at first, and asking makes nothing': ({ store, again }) => {
+  'starts empty, and is not created by reads': ({ store, again }) => {
     expect(store.record('name', keyOf(1))).toBeUndefined()
     expect(store.announced(firstBelow(''), keyBelow(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual([])
     expect(store.provider(keyOf(1), peerOf(1))).toBeUndefined()
@@ -86,7 +86,7 @@ const TESTS: Tests = {
     expect([store.exists, again().exists]).toEqual([false, false])
   },
 
-  'gives back every field of a record, in a new life too': ({ store, again }) => {
+  'returns every field of a record, even after a restart': ({ store, again }) => {
     const rows = [
       record(),
       record({ slot: 'value', owner: new Uint8Array(), sequence: 0n, digest: new Uint8Array() }),
@@ -99,7 +99,7 @@ const TESTS: Tests = {
     expect(store.record('name', keyOf(2))).toBeUndefined()
   },
 
-  'puts a record in the place of the one before': ({ store, again }) => {
+  'replaces an existing record': ({ store, again }) => {
     store.putRecord(record())
     const next = record({ owner: peerOf(2), sequence: 8n, expiresAtMs: NOW_MS + 5, bytes: noise('b', 9) })
     store.putRecord(next)
@@ -107,7 +107,7 @@ const TESTS: Tests = {
     expect(round(store, 10, NOW_MS).left).toBe(1)
   },
 
-  'lists announcements in order both ways, none that has expired': ({ store }) => {
+  'lists unexpired announcements in ascending and descending order': ({ store }) => {
     const keys = Array.from({ length: 30 }, (_, at) => keyOf(at)).sort(compareBytes)
     for (const [at, key] of keys.entries())
       store.putRecord(record({ slot: 'announcement', key, expiresAtMs: NOW_MS + (at === 15 ? 0 : 1) }))
@@ -134,7 +134,7 @@ const TESTS: Tests = {
     expect(again().providers(keyOf(1))).toEqual([rows[1]])
   },
 
-  'keeps heads and how often they are used': ({ store, again }) => {
+  'stores heads with their reference counts': ({ store, again }) => {
     const head = { id: noise('head', 32), peer: peerOf(1), bytes: noise('bytes', 5_312) }
     store.putHead(head, 3)
     expect(again().head(head.id)).toEqual({ ...head, uses: 3 })
@@ -144,7 +144,7 @@ const TESTS: Tests = {
     expect(again().head(head.id)).toBeUndefined()
   },
 
-  'keeps what each owner uses, nobody among them': ({ store, again }) => {
+  'stores the usage of each owner, including the anonymous one': ({ store, again }) => {
     store.setUsage(peerOf(1), { records: 2, bytes: 3 })
     store.setUsage(new Uint8Array(), { records: 1, bytes: 2 ** 40 })
     store.setUsage(peerOf(1), { records: 5, bytes: 6 })
@@ -170,7 +170,7 @@ const TESTS: Tests = {
     }
   },
 
-  'clears away what has ended, page by page, and counts the rest': ({ store, again }) => {
+  'sweeps expired rows page by page, and counts the rest': ({ store, again }) => {
     let bytes = 0
     for (let at = 0; at < 40; at++) {
       const slot = SLOTS[at % SLOTS.length] ?? 'name'
@@ -190,7 +190,7 @@ const TESTS: Tests = {
     expect(round(store, 1_000, NOW_MS + 1_000)).toMatchObject({ gone: 44, left: 0 })
   },
 
-  'does all of a piece of work, or nothing': ({ store, again }) => {
+  'commits a transaction completely or not at all': ({ store, again }) => {
     const work = (fails: boolean) => () => {
       store.putRecord(record())
       store.setUsage(peerOf(1), { records: 1, bytes: 1 })
@@ -209,7 +209,7 @@ const TESTS: Tests = {
     for (const each of [store, again()]) expect(each.record('name', keyOf(1))).toEqual(record())
   },
 
-  'keeps what bytes were, whatever their buffer is used for later': ({ store }) => {
+  'copies byte arrays, so that reusing their buffers does not change the store': ({ store }) => {
     const message = noise('message', 400)
     const row = record({ key: message.slice(0, 32), bytes: message.subarray(32) })
     const bytes = row.bytes.slice()

@@ -2,14 +2,12 @@
 // attacker who wants to be close to a key has to pay for every id that it tries.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
-//   proof of work     = nonce 4, so that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) begins with the limit's bits as zeros
-//   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ proof of work)
+//   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the required number of zero bits
+//   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ nonce)
 //
-// Admission to the edge uses the same proof of work, but with sixteen puzzles. Here, two nonces for each of sixteen puzzles would combine
-// to 65,536 node ids for twice the work. With one puzzle, each id costs the full work. Only the time that it takes varies more.
-//
-// To solve it, pass the result of `nodePuzzle` to `nonceSearcher` (protocol/core/admission/proof-of-work-solver.ts), or to the
-// client's Web Worker.
+// Admission to the edge uses the same kind of proof of work, but split into sixteen small puzzles. That would be unsafe here,
+// because finding two nonces per puzzle would yield 65,536 node ids for only twice the work. With a single puzzle, every id
+// costs the full work, although the time that it takes varies more.
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'

@@ -1,10 +1,10 @@
-// One experiment: some peers of a simulated mesh store records, and others look them up. The same happens at the same
-// time in a textbook Kademlia.
+// One experiment, in which some peers of a simulated mesh store records and others look them up. A baseline DHT can be given
+// the same workload at the same time (see bench/kademlia.ts).
 
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
-import { measuredLatency, seededLatency } from '../../../sim/latency.ts'
+import { type Latency, measuredLatency, seededLatency } from '../../../sim/latency.ts'
 import { World } from '../../../sim/simulator.ts'
-import { K, Textbook, type TextbookResult } from './kademlia.ts'
+
 import { Crowd, type Malice } from './nodes.ts'
 import { recordOf } from './records.ts'
 import { type Life, Lives } from './sessions.ts'
@@ -27,9 +27,22 @@ export interface ExperimentOptions {
   /** Looks up records that were never stored. */
   readonly absent?: boolean
   readonly thorough?: boolean
+  readonly baseline?: (world: World, lives: Lives, latency: Latency, malice: Malice) => Baseline
 }
 
-export interface Figures {
+/** Another DHT to compare the mesh with. */
+export interface Baseline {
+  /** Returns the peers that hold a record which is stored now. */
+  holdersOf(key: Uint8Array): readonly number[]
+  finds(
+    origin: number,
+    key: Uint8Array,
+    holders: ReadonlySet<number>,
+    done: (result: Omit<Sample, 'atMs'>) => void,
+  ): void
+}
+
+export interface LookupStats {
   readonly lookups: number
   readonly successShare: number
   readonly p50Ms: number
@@ -48,14 +61,14 @@ export interface Outcome {
   readonly messagesOfLookup: number
   readonly kilobytesOfLookup: number
   readonly drops: Readonly<Record<string, number>>
-  readonly ours: Figures
+  readonly ours: LookupStats
   /** Share of lookups for records with versions that returned the newest version. */
   readonly newestShare: number
   /** Time until a lookup ended without a result. */
   readonly nothingP50Ms: number
   /** Time until a lookup for a record with versions ended. */
   readonly settledP50Ms: number
-  readonly textbook: Figures
+  readonly baseline: LookupStats
   /** Share of successful lookups in each fifth of the time. */
   readonly successByTime: readonly number[]
 }
@@ -91,7 +104,7 @@ class Experiment {
   readonly #world: World
   readonly #lives: Lives
   readonly #crowd: Crowd
-  readonly #textbook: Textbook
+  readonly #baseline: Baseline | undefined
   readonly #records: Known[]
   readonly #ours: Sample[] = []
   readonly #theirs: Sample[] = []
@@ -134,7 +147,7 @@ class Experiment {
       ...(pathsMax === undefined ? {} : { pathsMax }),
       edgeGoneAtMs,
     })
-    this.#textbook = new Textbook(this.#world, this.#lives, latency, malice)
+    this.#baseline = options.baseline?.(this.#world, this.#lives, latency, malice)
   }
 
   runs(): Outcome {
@@ -166,7 +179,7 @@ class Experiment {
     record.owner = this.#somebody()
     const item = this.#itemOf(record)
     this.#crowd.puts(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
-    this.#holdsInTextbook(record)
+    this.#storeInBaseline(record)
     // The record is stored now, and its owner publishes it again later. A name gets a new version half-way.
     this.#world.after(REPUBLISH_MS, () => this.#publishes(record))
     if (record.isFinal) return
@@ -180,15 +193,15 @@ class Experiment {
   #publishes(record: Known): void {
     if (!this.#crowd.isThere(record.owner)) return
     this.#crowd.publishes(record.owner, record.key, this.#itemOf(record))
-    this.#holdsInTextbook(record)
+    this.#storeInBaseline(record)
   }
 
   #itemOf({ key, version, isFinal }: Known): VerifiedItem {
     return recordOf(key, version, isFinal, Number.POSITIVE_INFINITY)
   }
 
-  #holdsInTextbook(record: Known): void {
-    for (const peer of this.#lives.nearest(record.key, K)) {
+  #storeInBaseline(record: Known): void {
+    for (const peer of this.#baseline?.holdersOf(record.key) ?? []) {
       if (!(this.#lives.all[peer] as Life).malicious) record.holders.add(peer)
     }
   }
@@ -218,7 +231,7 @@ class Experiment {
         if (best.sequence >= BigInt(version)) this.#newest++
       },
     })
-    this.#textbook.finds(peer, record.key, record.holders, ({ found, ms, hops }: TextbookResult) =>
+    this.#baseline?.finds(peer, record.key, record.holders, ({ found, ms, hops }) =>
       this.#theirs.push({ atMs, found, ms, hops }),
     )
   }
@@ -238,21 +251,21 @@ class Experiment {
       messagesOfLookup: messages / count,
       kilobytesOfLookup: bytes / count / 1_024,
       drops: this.#crowd.drops.all(),
-      ours: figures(this.#ours),
+      ours: statsOf(this.#ours),
       newestShare: this.#newest / this.#versioned,
       nothingP50Ms: at(
         this.#ours.flatMap(({ found, ms }) => (found ? [] : [ms])),
         0.5,
       ),
       settledP50Ms: at(this.#settledMs, 0.5),
-      textbook: figures(this.#theirs),
+      baseline: statsOf(this.#theirs),
       successByTime: [0, 1, 2, 3, 4].map((fifth) => share(inFifth(fifth))),
     }
   }
 }
 
 /** Lookups that did not end, because their peer left, are not counted. Times are those of successful lookups. */
-function figures(samples: readonly Sample[]): Figures {
+function statsOf(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)
   const hops = found.map(({ hops }) => hops)

@@ -26,15 +26,20 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'sybils-20': { malice: 'lies', sybilsOfEach: 20, records: 100 },
 }
 
-export function runScenario(name: string, peers: number, seed: number): Readonly<Record<string, string>> {
-  const outcome = experiment({ seed, peers, ...SCENARIOS[name] })
-  const { ours, textbook } = outcome
+export function runScenario(
+  name: string,
+  peers: number,
+  seed: number,
+  extra: Scenario = {},
+): Readonly<Record<string, string>> {
+  const outcome = experiment({ seed, peers, ...SCENARIOS[name], ...extra })
+  const { ours, baseline } = outcome
   const share = (value: number) => `${(100 * value).toFixed(1)} %`
   const of = ({ successShare, p50Ms, p99Ms, meanHops, hopsMax }: typeof ours) =>
     `${share(successShare)} found, p50 ${p50Ms.toFixed(0)} ms, p99 ${p99Ms.toFixed(0)} ms, ${meanHops.toFixed(1)} hops, at most ${hopsMax}`
   return {
     mesh: of(ours),
-    textbook: of(textbook),
+    ...(extra.baseline && { baseline: of(baseline) }),
     paths: outcome.paths.toFixed(1),
     'newest version found': share(outcome.newestShare),
     'found, by fifths of time': outcome.successByTime.map(share).join(', '),

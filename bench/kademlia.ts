@@ -1,24 +1,28 @@
-// Kademlia as in the textbook, to compare our mesh with. Its nodes can contact any other node. Lookups are iterative,
-// with alpha 3, k 20 and no disjoint paths. A request takes one round trip, and a dead node a timeout.
+// A study that compares our mesh with textbook Kademlia, in which any node can contact any other. Its lookups are iterative, with
+// alpha = 3, k = 20 and no disjoint paths. A request takes one round trip, and a dead node costs a timeout.
 //
-// The model favours Kademlia: connections cost nothing, records are on exactly the twenty nearest nodes, and routing
-// tables have the nodes that were online at the last refresh, the oldest first, without the traffic for that.
+// The model favours Kademlia: connections are free, records are stored on exactly the twenty closest nodes, and routing tables
+// are refreshed without any traffic. test/sim/README.md has the results.
+//
+//   node bench/kademlia.ts [scenario] [peers] [seed]
 
-import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
-import type { Latency } from '../../../sim/latency.ts'
-import { fnv1a, Random } from '../../../sim/random.ts'
-import type { World } from '../../../sim/simulator.ts'
-import type { Malice } from './nodes.ts'
-import type { Life, Lives } from './sessions.ts'
+import { compareDistance, sharedBits } from '../protocol/dht/key-space.ts'
+import type { Baseline } from '../test/dht/mesh/simulation/experiment.ts'
+import type { Malice } from '../test/dht/mesh/simulation/nodes.ts'
+import { runScenario, SCENARIOS } from '../test/dht/mesh/simulation/report.ts'
+import type { Life, Lives } from '../test/dht/mesh/simulation/sessions.ts'
+import type { Latency } from '../test/sim/latency.ts'
+import { fnv1a, Random } from '../test/sim/random.ts'
+import type { World } from '../test/sim/simulator.ts'
 
 const ALPHA = 3
-export const K = 20
+const K = 20
 const REFRESH_MS = 5 * 60_000
 const TIMEOUT_MS = 600
 const HANDLING_MS = 1
 const SAMPLED = 3 * K
 
-export interface TextbookResult {
+interface TextbookResult {
   readonly found: boolean
   readonly ms: number
   readonly hops: number
@@ -31,7 +35,7 @@ interface Candidate {
   state: 'new' | 'asked' | 'answered' | 'dead'
 }
 
-export class Textbook {
+class Textbook implements Baseline {
   readonly #world: World
   readonly #lives: Lives
   readonly #latency: Latency
@@ -42,6 +46,10 @@ export class Textbook {
     this.#lives = lives
     this.#latency = latency
     this.#malice = malice
+  }
+
+  holdersOf(key: Uint8Array): readonly number[] {
+    return this.#lives.nearest(key, K)
   }
 
   finds(
@@ -161,3 +169,11 @@ export class Textbook {
       .slice(0, K)
   }
 }
+
+const [scenario = 'churn', peers = '10000', seed = '1'] = process.argv.slice(2)
+if (!(scenario in SCENARIOS))
+  throw new RangeError(`the scenario must be one of ${Object.keys(SCENARIOS).join(', ')}`)
+const results = runScenario(scenario, Number(peers), Number(seed), {
+  baseline: (...parts) => new Textbook(...parts),
+})
+for (const [name, value] of Object.entries(results)) process.stdout.write(`${name}: ${value}\n`)
