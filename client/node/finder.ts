@@ -58,7 +58,7 @@ export class GroupKey {
 interface DiallerOwner {
   dial(address: Address, source: string): Promise<Endpoint>
   /** Returns false if the connection has already been found or is not wanted. */
-  wants(tab: Endpoint): boolean
+  wants(endpoint: Endpoint): boolean
   problem(error: unknown, source: string): void
 }
 
@@ -66,7 +66,7 @@ interface Target {
   readonly address: Address
   /** The sources that reported this address. The first is credited with finding the peer. */
   readonly sources: Set<string>
-  tab?: Endpoint
+  endpoint?: Endpoint
   tries: number
   dueAtMs: number
 }
@@ -104,7 +104,7 @@ class Dialler {
 
   dialDue(): void {
     for (const target of this.#targets.values()) {
-      if (target.tab !== undefined && !this.#owner.wants(target.tab)) target.tries = 0
+      if (target.endpoint !== undefined && !this.#owner.wants(target.endpoint)) target.tries = 0
       else if (nowMs() >= target.dueAtMs) void this.#dial(target)
     }
   }
@@ -113,7 +113,7 @@ class Dialler {
     const [source = ''] = target.sources
     target.dueAtMs = Number.POSITIVE_INFINITY
     try {
-      target.tab = await this.#owner.dial(target.address, source)
+      target.endpoint = await this.#owner.dial(target.address, source)
     } catch (cause) {
       const { message, code } = cause as NodeJS.ErrnoException
       const error = new Error(`${addressText(target.address)}: ${message || code}`, { cause })
@@ -132,7 +132,7 @@ const FOUND_PEERS_MAX = 256
 
 /** A connection that will be sent our proof as soon as its link works. */
 interface Candidate {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly source: string
   /** When to give up on the candidate. Members of the room at the edge never expire. */
   readonly untilMs: number
@@ -177,12 +177,12 @@ export class Finder {
     open.set(tagText, this)
     this.#introductions = new Introductions(connector, tag, {
       accepts: (id) => this.#accepts(id),
-      isFound: (tab) => this.#isFound(tab),
-      introduced: (tab, source) => this.#consider(tab, source, nowMs() + VERIFY_MS),
+      isFound: (endpoint) => this.#isFound(endpoint),
+      introduced: (endpoint, source) => this.#consider(endpoint, source, nowMs() + VERIFY_MS),
     })
     this.#dialler = new Dialler({
       dial: (address, source) => this.#introductions.dial(address, source),
-      wants: (tab) => tab.id !== host.self.id && !this.#isFound(tab),
+      wants: (endpoint) => endpoint.id !== host.self.id && !this.#isFound(endpoint),
       problem: (error, source) => this.#problem(error, source),
     })
     const { mdns = true, dht, dns, list, sources = [] } = options
@@ -221,8 +221,8 @@ export class Finder {
     host.onMessage((from, bytes) => {
       for (const finder of open.values()) finder.#receive(from, bytes)
     })
-    host.links.onChange((tab) => {
-      for (const finder of open.values()) queueMicrotask(() => finder.#linkChanged(tab))
+    host.links.onChange((endpoint) => {
+      for (const finder of open.values()) queueMicrotask(() => finder.#linkChanged(endpoint))
     })
     host.signal.addEventListener('abort', () => {
       for (const finder of open.values()) finder.#close()
@@ -300,21 +300,26 @@ export class Finder {
   }
 
   #consider({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
-    const tab = { id, connectionId }
+    const endpoint = { id, connectionId }
     const known = this.#candidates.get(connectionId)
     if (known === undefined || known.untilMs <= untilMs)
-      this.#candidates.set(connectionId, { tab, source: known?.source ?? source, untilMs, hasProof: false })
+      this.#candidates.set(connectionId, {
+        endpoint,
+        source: known?.source ?? source,
+        untilMs,
+        hasProof: false,
+      })
     else known.hasProof = false
-    this.#host.links.connect(tab)
-    this.#linkChanged(tab)
+    this.#host.links.connect(endpoint)
+    this.#linkChanged(endpoint)
   }
 
   #linkChanged({ connectionId }: Endpoint): void {
     const [candidate, found] = [this.#candidates.get(connectionId), this.#found.get(connectionId)]
-    const tab = found ?? candidate?.tab
-    if (tab === undefined || this.#closing.signal.aborted) return
-    const isReachable = this.#host.links.of(tab)?.isReachable === true
-    if (isReachable && candidate?.hasProof === false) this.#sendProof(tab, ASKS)
+    const endpoint = found ?? candidate?.endpoint
+    if (endpoint === undefined || this.#closing.signal.aborted) return
+    const isReachable = this.#host.links.of(endpoint)?.isReachable === true
+    if (isReachable && candidate?.hasProof === false) this.#sendProof(endpoint, ASKS)
     if (candidate !== undefined) candidate.hasProof = isReachable
     if (isReachable || found === undefined) return
     this.#found.delete(connectionId)

@@ -18,9 +18,9 @@ const UNVERIFIED_MAX = 256
 
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
-  isFound(tab: Endpoint): boolean
+  isFound(endpoint: Endpoint): boolean
   /** Called when there is a link to a connection that may belong to the group. */
-  introduced(tab: Endpoint, source: string): void
+  introduced(endpoint: Endpoint, source: string): void
 }
 
 type Connector = Pick<NodeConnector, 'host' | 'listener' | 'dialled'>
@@ -59,8 +59,8 @@ export class Introductions {
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
-    let tab: Endpoint | undefined
-    this.#watch(socket, () => tab)
+    let endpoint: Endpoint | undefined
+    this.#watch(socket, () => endpoint)
     socket.onClose = (error) =>
       reject(
         error ??
@@ -69,12 +69,13 @@ export class Introductions {
           ),
       )
     socket.onFrame = (kind, payload) => {
-      tab = kind === 'introduction' ? this.#tabIn(payload) : undefined
-      if (tab === undefined) return socket.close()
-      if ((address.id ?? tab.id) === tab.id) resolve(tab)
-      else reject(new Error(`a different peer answered at this address: ${tab.id}`))
-      if ((address.id ?? tab.id) !== tab.id || !this.#owner.accepts(tab.id)) return socket.close()
-      this.#attach(socket, tab, source, {
+      endpoint = kind === 'introduction' ? this.#endpointIn(payload) : undefined
+      if (endpoint === undefined) return socket.close()
+      if ((address.id ?? endpoint.id) === endpoint.id) resolve(endpoint)
+      else reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
+      if ((address.id ?? endpoint.id) !== endpoint.id || !this.#owner.accepts(endpoint.id))
+        return socket.close()
+      this.#attach(socket, endpoint, source, {
         host: socket.socket.remoteAddress ?? address.host,
         port: address.port,
       })
@@ -94,27 +95,27 @@ export class Introductions {
   }
 
   #accepted(socket: FrameSocket, payload: Uint8Array): void {
-    const tab = this.#tabIn(payload)
-    const isSelf = tab?.id === this.#connector.host.self.id
+    const endpoint = this.#endpointIn(payload)
+    const isSelf = endpoint?.id === this.#connector.host.self.id
     if (
-      !tab ||
-      !(isSelf || this.#owner.accepts(tab.id)) ||
+      !endpoint ||
+      !(isSelf || this.#owner.accepts(endpoint.id)) ||
       !this.#limit.admits(socket.socket.remoteAddress ?? '')
     ) {
       this.#connector.host.dropped('stranger')
       return socket.close()
     }
-    this.#watch(socket, () => tab)
+    this.#watch(socket, () => endpoint)
     socket.send('introduction', this.#ownIntroduction)
     if (isSelf) socket.close()
-    else this.#attach(socket, tab, 'incoming')
+    else this.#attach(socket, endpoint, 'incoming')
   }
 
   /** Closes the socket unless its peer is verified in time. */
-  #watch(socket: FrameSocket, tabOf: () => Endpoint | undefined): void {
+  #watch(socket: FrameSocket, endpointOf: () => Endpoint | undefined): void {
     const timer = setTimeout(() => {
-      const tab = tabOf()
-      if (tab === undefined || !this.#owner.isFound(tab)) socket.close()
+      const endpoint = endpointOf()
+      if (endpoint === undefined || !this.#owner.isFound(endpoint)) socket.close()
     }, VERIFY_MS)
     this.#sockets.add(socket)
     const [oldest] = this.#unverified.add(socket)
@@ -127,17 +128,20 @@ export class Introductions {
   }
 
   /** Runs a link over the socket. `address` is set if we dialled it. */
-  #attach(socket: FrameSocket, tab: Endpoint, source: string, address?: Address): void {
+  #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
-    const { connectionId } = tab
+    const { connectionId } = endpoint
     // If both peers dial at the same time, both keep the socket that was dialled by the peer with the lower connection id.
     const other = this.#linkSockets.get(connectionId)
     const isOurs = address !== undefined
     const isLower = host.self.connectionId < connectionId
-    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(tab)) other.end()
+    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint)) other.end()
     // Signaling messages reveal our addresses and make us dial, so they are blocked until the handshake is complete.
-    const passes = (kind: string) => kind === 'relay' || host.links.of(tab)?.isReachable === true
-    const circuit = host.links.openCircuit(tab, (kind, bytes) => passes(kind) && socket.send(kind, bytes))
+    const passes = (kind: string) => kind === 'relay' || host.links.of(endpoint)?.isReachable === true
+    const circuit = host.links.openCircuit(
+      endpoint,
+      (kind, bytes) => passes(kind) && socket.send(kind, bytes),
+    )
     if (circuit === undefined)
       socket.close() // The link has a path already.
     else {
@@ -147,7 +151,7 @@ export class Introductions {
         dialled.delete(connectionId)
         socket.close()
         circuit.close()
-        if (host.links.of(tab)?.isUsed === false) host.links.close(tab)
+        if (host.links.of(endpoint)?.isUsed === false) host.links.close(endpoint)
       }
       this.#linkSockets.set(connectionId, { socket, isOurs, end })
       if (address !== undefined) dialled.set(connectionId, address)
@@ -158,10 +162,10 @@ export class Introductions {
         else if (passes(kind)) circuit.receive(kind, bytes)
       }
     }
-    this.#owner.introduced(tab, source)
+    this.#owner.introduced(endpoint, source)
   }
 
-  #tabIn(introduction: Uint8Array): Endpoint | undefined {
+  #endpointIn(introduction: Uint8Array): Endpoint | undefined {
     const sessionAt = KEY_BYTES + PEER_ID_BYTES
     if (introduction.length !== sessionAt + SESSION_BYTES) return undefined
     if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#tag)) return undefined

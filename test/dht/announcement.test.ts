@@ -23,7 +23,7 @@ const PLAIN = { addresses: [], capabilities: [], rooms: [], mailbox: false, regi
 describe('announcement', () => {
   it('encodes to the expected JSON', () => {
     expect(new TextDecoder().decode(encodeAnnouncement(FULL))).toBe(
-      '{"addresses":["wss://edge.example/v1","waypost:peer"],"capabilities":["relay","mesh/1"],"rooms":["lobby","Zimmer 7"],"mailbox":true,"region":"weur","node":{"era":2976,"proof of work":"AAEC_w"}}',
+      '{"addresses":["wss://edge.example/v1","waypost:peer"],"capabilities":["relay","mesh/1"],"rooms":["lobby","Zimmer 7"],"mailbox":true,"region":"weur","node":{"era":2976,"proofOfWork":"AAEC_w"}}',
     )
   })
 
@@ -77,7 +77,7 @@ describe('announcement', () => {
     ['a region of 16', { region: long(16) }],
     ['four edges', { edges: ['a', 'b', 'c', 'd'] }],
     ['the last era', { node: { era: 2 ** 32 - 1, proofOfWork: 'AAAAAA' } }],
-  ])('announcement: may have %s', (_, fields) => {
+  ])('may have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeDefined()
   })
 
@@ -115,7 +115,7 @@ describe('announcement', () => {
     ['a proof of work of 3 bytes', { node: { era: 1, proofOfWork: 'AAAA' } }],
     ['a proof of work of 5 bytes', { node: { era: 1, proofOfWork: 'AAAAAAA' } }],
     ['a proof of work of two spellings', { node: { era: 1, proofOfWork: 'AAAAAB' } }],
-  ])('announcement: may not have %s', (_, fields) => {
+  ])('may not have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeUndefined()
   })
 

@@ -164,7 +164,7 @@ describe('a malicious edge', () => {
       async () => Response.json({ error: { code: 'over-quota', message: '' } }, { status: 429 }),
       'not-allowed',
     ],
-  ])('DHT: an edge that %s causes an error with a code', async (_, answer, code) => {
+  ])('causes an error with a code if it %s', async (_, answer, code) => {
     const bob = await connects()
     edgeLies(answer)
     const error = await bob.dht.resolve(bob.id, 'name').catch((problem: unknown) => problem)
@@ -200,7 +200,7 @@ describe('a malicious provider', () => {
     ['with a block too large', () => Uint8Array.of(2, 255, 0, 0, 0), 'too-large'],
     ['with an undecodable frame', () => Uint8Array.of(9), 'malformed'],
     ['twice to each request', () => Uint8Array.of(3, 3), 'unexpected'],
-  ])('DHT: a provider that answers %s is replaced by another', async (_, answer, why) => {
+  ])('is replaced by another provider if it answers %s', async (_, answer, why) => {
     const { room, bob, cid } = await provided()
     const { asked } = await liar(edge.url, room, cid, answer)
     expect(same(await bob.dht.get(cid), content)).toBe(true)

@@ -77,7 +77,7 @@ describe('record limits', () => {
     ['a TTL of no number', { ttlSeconds: Number.NaN }],
     ['a TTL of 33 bits', { ttlSeconds: 2 ** 32 }],
     ['an announcement with a salt', { kind: 'announcement' }],
-  ])('record: the encoder refuses %s', (_, wrong) => {
+  ])('make the encoder reject %s', (_, wrong) => {
     expect(() => signedOf({ kind: 'name', ...TERMS, ...wrong })).toThrow(RangeError)
   })
 
@@ -95,7 +95,7 @@ describe('record limits', () => {
     ['a salt longer than may be', AT.salt, [65]],
     ['a value longer than there is', AT.value, [0, 1]],
     ['a value longer than may be', AT.value, [0xff, 0xff]],
-  ])('record limits: the decoder refuses %s', (_, at, patch) => {
+  ])('make the decoder reject %s', (_, at, patch) => {
     expect(readRecord(bare)?.kind).toBe('name')
     const bytes = bare.slice()
     bytes.set(patch, at)
@@ -171,7 +171,7 @@ describe('limits of provider lists', () => {
     ['a root of 31 bytes', { root: filled(31, 0) }],
     ['a time before time', { createdMs: -1 }],
     ['a TTL between seconds', { ttlSeconds: 1.5 }],
-  ])('provider list: the encoder refuses a head with %s', (_, wrong) => {
+  ])('make the encoder reject a head with %s', (_, wrong) => {
     expect(() => withTerms(wrong)).toThrow(RangeError)
   })
 
@@ -183,7 +183,7 @@ describe('limits of provider lists', () => {
     ['a region longer than there is', 18, [16]],
     ['no key', 19, [0, 0]],
     ['1,025 keys', 19, [4, 1]],
-  ])('provider list: the decoder refuses a head with %s', (_, at, patch) => {
+  ])('make the decoder reject a head with %s', (_, at, patch) => {
     const bytes = withTerms({})
     expect(readProvidedHead(bytes)).toBeDefined()
     bytes.set(patch, at)

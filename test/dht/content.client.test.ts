@@ -201,7 +201,7 @@ describe('readDag()', () => {
         return address
       },
     ],
-  ])('readDag(): refuses %s', async (_, code, make) => {
+  ])('rejects %s', async (_, code, make) => {
     expect(await failing(make)).toBe(code)
   })
 

@@ -252,6 +252,6 @@ it('explains what is wrong with invalid arguments to findPeers', async () => {
   const waypost = await openNode(NO_EDGE, { webrtc: false, token: () => 'token' })
   expect(() => findPeers(waypost, 'group')).toThrow('must set `accept`')
   expect(() => findPeers(waypost, '')).toThrow('name of the group')
-  expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow('must hold addresses')
+  expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow('must be an array of addresses')
   expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() of 'waypost/node'")
 })

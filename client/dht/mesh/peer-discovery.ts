@@ -35,7 +35,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, SelectiveRoom>()
   /** The connections whose links the mesh is keeping open. */
-  readonly #held = new Map<PeerId, { readonly tab: Endpoint; isGreeted: boolean }>()
+  readonly #held = new Map<PeerId, { readonly endpoint: Endpoint; isGreeted: boolean }>()
   #holder: Holder | undefined
 
   constructor(host: FeatureHost, node: LocalNode) {
@@ -46,7 +46,7 @@ export class PeerDiscovery implements HolderListener {
       random: Math.random,
       hasPlace: () => this.#holder?.hasPlace === true,
       isBackingOff: (peer) =>
-        this.#endpointsOf(peer as PeerId).some((tab) => this.#holder?.isBackingOff(tab)),
+        this.#endpointsOf(peer as PeerId).some((endpoint) => this.#holder?.isBackingOff(endpoint)),
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
@@ -67,9 +67,9 @@ export class PeerDiscovery implements HolderListener {
 
   /** Called when a peer becomes a neighbour. The mesh keeps the link open, unless the link is only relayed through a room. */
   linked(peer: PeerId, node: Uint8Array): void {
-    const link = this.#host.links.of(this.#held.get(peer)?.tab ?? peer)
+    const link = this.#host.links.of(this.#held.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
-      this.#held.set(peer, { tab: link.tab, isGreeted: true })
+      this.#held.set(peer, { endpoint: link.tab, isGreeted: true })
       this.#holder?.hold(link.tab)
     }
     this.#runner.dispatch({ kind: 'linked', peer, node })
@@ -83,7 +83,7 @@ export class PeerDiscovery implements HolderListener {
   release(peer: PeerId): void {
     const held = this.#held.get(peer)
     this.#held.delete(peer)
-    if (held !== undefined) this.#holder?.release(held.tab, { avoid: true })
+    if (held !== undefined) this.#holder?.release(held.endpoint, { avoid: true })
     this.#runner.dispatch({ kind: 'failed', peer })
   }
 
@@ -96,9 +96,9 @@ export class PeerDiscovery implements HolderListener {
       setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => this.#held.get(id) === held && this.release(id))
   }
 
-  leastUseful(tabs: readonly Endpoint[]): Endpoint | undefined {
-    const peer = this.#machine.leastUseful(tabs.map(({ id }) => id))
-    return tabs.find(({ id }) => id === peer)
+  leastUseful(endpoints: readonly Endpoint[]): Endpoint | undefined {
+    const peer = this.#machine.leastUseful(endpoints.map(({ id }) => id))
+    return endpoints.find(({ id }) => id === peer)
   }
 
   close(): void {
@@ -121,10 +121,10 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #connect(bits: Bits, peer: PeerId): void {
-    const tab = this.#rooms.get(bits)?.tabOf(peer)
-    if (tab === undefined) return this.#runner.dispatch({ kind: 'failed', peer })
-    this.#held.set(peer, { tab, isGreeted: false })
-    this.#holder?.hold(tab, () => this.#rooms.get(bits)?.connect(tab))
+    const endpoint = this.#rooms.get(bits)?.tabOf(peer)
+    if (endpoint === undefined) return this.#runner.dispatch({ kind: 'failed', peer })
+    this.#held.set(peer, { endpoint, isGreeted: false })
+    this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
   }
 
   #endpointsOf(peer: PeerId): readonly Endpoint[] {

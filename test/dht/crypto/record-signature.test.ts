@@ -118,7 +118,7 @@ describe('signed record', () => {
   it.each<readonly ['name' | 'announcement', number]>([
     ['name', 48 * 3_600],
     ['announcement', 2 * 3_600],
-  ])('signed record: the TTL of kind %s is 60 to %i s', async (kind, most) => {
+  ])('of the kind %s must have a TTL of 60 to %i s', async (kind, most) => {
     const of = (ttlSeconds: number) =>
       forged(kind === 'name' ? { ttlSeconds } : { ttlSeconds, kind, salt: new Uint8Array(), value: HERE })
     const key = kind === 'name' ? name.key : ann.id
