@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createToken } from '../client/token.ts'
+import { quotaProblemOfResponse } from '../protocol/core/edge/budget/quota.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
@@ -64,7 +65,7 @@ export class AdminApi {
 export async function withRetries<Answer>(edge: URL, send: () => Promise<Response>): Promise<Answer> {
   for (let failures = 0; ; ) {
     const response = await send().catch(() => undefined)
-    const answer = response?.status === 204 ? {} : await response?.json().catch(() => undefined)
+    const answer = response?.status === 204 ? {} : response && (await readJson(response))
     if (response?.ok && answer !== undefined) return answer
     const { message, retryAfterMs = RETRY_MS * 2 ** failures } = answer?.error ?? {}
     const status = response?.status ?? 500
@@ -83,4 +84,20 @@ export async function withRetries<Answer>(edge: URL, send: () => Promise<Respons
         'With a site, the edge is at /edge.',
       )
   }
+}
+
+export const QUOTA_ADVICE =
+  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in docs/operations.md.'
+
+export const quotaFailure = (problem: unknown) =>
+  new CommandError(`The edge is out of quota: ${problem}.`, QUOTA_ADVICE)
+
+/** Resolves to undefined if the body is not JSON or breaks off. Throws if a quota is used up, because a retry would take hours. */
+export async function readJson(response: Response): Promise<ReturnType<typeof JSON.parse>> {
+  const body = await response.text().catch(() => '')
+  const json = await new Response(body).json().then(Object, () => undefined)
+  const problem =
+    json?.error?.code === 'quota' ? json.error.message : quotaProblemOfResponse(response.status, body)
+  if (problem !== undefined) throw quotaFailure(problem)
+  return json
 }

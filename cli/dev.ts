@@ -11,7 +11,7 @@ import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
-import { writeWorker } from './worker-config.ts'
+import { writeWorker, readSettings } from './worker-config.ts'
 
 // Makes Vite's development server route like a deployment: a path goes to its file, then to the
 // Worker. A page load that neither answers gets 404.html or index.html.
@@ -71,9 +71,9 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
   const usesVite = site === undefined && project.hasPage
   // Bare workerd starts much faster than wrangler, but has no files and no other bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
-  if (isCloud && !isBare)
+  if (isCloud && (project.hasWorker || (site ?? project.functions) !== undefined))
     throw new CommandError(
-      '`--cloud` cannot serve a built folder, functions or a wrangler configuration.',
+      '`--cloud` cannot serve a built folder, functions or a Worker of your own.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
   if (ensureDevVars(project.folder))
@@ -87,9 +87,10 @@ export async function dev(project: Project, { folder, port, isShared, isCloud }:
     return tool.stop()
   }
   const edgePort = await choosePort(port)
-  const started = isBare
-    ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
-    : startWrangler(project, edgePort, await wranglerOptions(project, site, isShared && !usesVite))
+  const started =
+    isCloud || isBare
+      ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
+      : startWrangler(project, edgePort, await wranglerOptions(project, site, isShared && !usesVite))
   const edge = await Promise.race([stopped, started])
   if (!edge) return
   const origin = `http://localhost:${edge.port}`
@@ -172,10 +173,13 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
+  // Locally, clients report their links every few seconds. The meters should show what a deployment would be billed.
+  const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
+  const { vars = {} } = await readSettings(project)
   const { controls, close } = await startMiniflareEdge({
     port,
     stateFolder: project.workFolder('state'),
-    vars: readDevVars(project.folder),
+    vars: { ...(vars as Record<string, string>), ...local },
     cloud: { evictionsPerSecond: 0.3 },
   })
   let printed = ''

@@ -4,9 +4,9 @@
 import { get as httpGet } from 'node:http'
 import { connect } from 'node:http2'
 import { get as httpsGet } from 'node:https'
-import { AdminApi, findAdminToken } from './admin-api.ts'
+import { AdminApi, findAdminToken, QUOTA_ADVICE } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { fetchBootstrap, fetchHealth, meet, QUOTA_ADVICE, turnState } from './doctor.ts'
+import { fetchBootstrap, fetchHealth, meet, turnState } from './doctor.ts'
 
 interface Row {
   readonly name: string

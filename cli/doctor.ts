@@ -3,7 +3,7 @@
 import { hostOf } from '../client/core/host/feature-registry.ts'
 import { connect } from '../client/index.ts'
 
-import { tokenFor } from './admin-api.ts'
+import { quotaFailure, readJson, tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
 
@@ -62,9 +62,6 @@ function say(what: string, text: string): void {
   process.stdout.write(`  ${what.padEnd(8)} ${text}.\n`)
 }
 
-export const QUOTA_ADVICE =
-  'Daily quotas start again at 00:00 UTC. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in docs/operations.md.'
-
 /** Resolves to undefined if /health gives no answer. */
 export function fetchHealth(base: URL | string) {
   return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
@@ -74,8 +71,7 @@ export function fetchHealth(base: URL | string) {
 
 async function checkQuota(base: URL): Promise<void> {
   const health = await fetchHealth(base)
-  if (health?.status === 'quota')
-    throw new CommandError(`The edge is out of quota: ${health.reason}.`, QUOTA_ADVICE)
+  if (health?.status === 'quota') throw quotaFailure(health.reason)
 }
 
 export async function fetchBootstrap(base: URL) {
@@ -86,7 +82,7 @@ export async function fetchBootstrap(base: URL) {
     throw unreachable(base, error)
   })
   const roundTripMs = Date.now() - startedAtMs
-  const body = (await response.json().catch(() => undefined)) as
+  const body = (await readJson(response)) as
     | (Bootstrap & { readonly error?: { readonly message: string } })
     | undefined
   if (body?.error !== undefined)
@@ -132,11 +128,10 @@ export async function meet(base: URL) {
     const response = await hostOf(alice, 'doctor').fetch('v1/turn', { withPass: true })
     return { messageMs, turn: (await response.json()) as TurnAnswer }
   } catch (error) {
+    if ((error as { code?: string }).code === 'quota') throw quotaFailure((error as Error).message)
     throw new CommandError(
       `The edge answers, but no message arrives: ${(error as Error).message}`,
-      (error as { code?: string }).code === 'quota'
-        ? QUOTA_ADVICE
-        : 'A proxy or firewall may block both WebSockets and event streams. Try another network.',
+      'A proxy or firewall may block both WebSockets and event streams. Try another network.',
     )
   }
 }

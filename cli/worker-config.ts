@@ -104,7 +104,7 @@ export async function readConfig(project: Project, config: string | undefined): 
 }
 
 /** Reads and checks the application's wrangler configuration, which has no `main`. */
-async function readSettings(project: Project): Promise<Settings> {
+export async function readSettings(project: Project): Promise<Settings> {
   const { wranglerConfig: config } = project
   const settings = await readConfig(project, config)
   // To disable a feature that was deployed, the application marks its class as deleted.

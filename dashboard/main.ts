@@ -94,7 +94,13 @@ function switchPage(name: PageName, before: PageName | undefined): void {
 
 const pill = find(document, '#edge-pill', HTMLElement)
 
+const quotaNotice = make('p', { id: 'quota-notice', role: 'status', hidden: '' })
+find(document, 'main', HTMLElement).prepend(quotaNotice)
+
 function showHealth(health: Health): void {
+  quotaNotice.hidden = health.kind !== 'quota'
+  if (health.kind === 'quota')
+    setText(quotaNotice, `The edge is out of quota: ${health.reason}. See "Budgets" in docs/operations.md.`)
   switch (health.kind) {
     case 'up':
       return setPill(pill, 'good', `Edge up · ${milliseconds(health.roundTripMs)} ms`)

@@ -54,7 +54,10 @@ export class Directory {
     const directory = new Directory(host, closed)
     while (directory.tickMs === 0)
       await directory.#read().catch((error: unknown) => {
-        if (closed.aborted || (error instanceof WaypostError && error.code !== 'edge-unreachable'))
+        if (
+          closed.aborted ||
+          (error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code))
+        )
           throw error
         return new Promise((resolve) => setTimeout(resolve, OPEN_AGAIN_MS))
       })

@@ -1,10 +1,12 @@
 // Whether the edge answers. Asks /health again and again while the page is visible.
 
+import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
+
 /** `degraded`: the edge answers, but does not reach all of its objects. `quota`: a budget or a limit of its plan is used up. */
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
-  | { readonly kind: 'degraded' | 'quota' }
-  | { readonly kind: 'down' }
+  | { readonly kind: 'quota'; readonly reason: string }
+  | { readonly kind: 'degraded' | 'down' }
 
 /** A check that reaches the edge may cost an object request. */
 const EVERY_MS = 60_000
@@ -46,9 +48,12 @@ async function readHealth(): Promise<Health> {
   const startedAtMs = performance.now()
   try {
     const response = await fetch('health', { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) })
-    const { status } = (await response.json()) as { status?: unknown }
+    const body = await response.text()
+    const limit = quotaProblemOfResponse(response.status, body)
+    if (limit !== undefined) return { kind: 'quota', reason: limit }
+    const { status, reason } = JSON.parse(body) as { status?: unknown; reason?: unknown }
     if (status === 'ok') return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
-    if (status === 'quota') return { kind: status }
+    if (status === 'quota') return { kind: status, reason: String(reason) }
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

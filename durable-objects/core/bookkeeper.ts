@@ -50,6 +50,11 @@ class BudgetKeeper implements BudgetService {
     this.#save()
   }
 
+  restored(bytes: number): void {
+    this.#ledger.restored(bytes, Date.now())
+    this.#save()
+  }
+
   status(): BudgetStatus {
     const exhausted = this.#ledger.exhausted(Date.now())
     if (Date.now() - this.#savedAtMs >= WRITE_CHECK_MS) this.#save()

@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { patiently } from '../../cli/admin-api.ts'
 import { doctor } from '../../cli/doctor.ts'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { openDht } from '../../client/dht/index.ts'
@@ -219,6 +220,34 @@ it("names Cloudflare's own limits as the cause", async () => {
     code: 'quota',
     message: expect.stringContaining('Free plan'),
   })
+})
+
+it("names the Free plan's limit for Worker requests as the cause", async () => {
+  await using edge = await startCloudEdge({ cloud: FAST })
+  await edge.setLimits({ workerRequests: 0 })
+  await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*Worker requests/)
+  const waypost = await openClient(edge.url, { timeoutMs: 3_000 })
+  await expect(waypost.join('lobby')).rejects.toMatchObject({ code: 'quota' })
+  await edge.setLimits({ workerRequests: 1_000 })
+  await waypost.join('lobby', { timeoutMs: 30_000 })
+})
+
+it('lets an administrator read, but not change, while Cloudflare accepts no more rows', async () => {
+  await using edge = await startCloudEdge({ cloud: FAST })
+  const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
+  const admin = (method: string, path: string) =>
+    patiently(new URL(edge.url), () => fetch(edge.url + path, { method, headers }))
+  await edge.setLimits({ rowsWritten: 0 })
+  expect(await admin('GET', '/v1/backup/objects')).toEqual({ objects: [] })
+  await expect(admin('DELETE', '/v1/backup/storage?binding=SHARDS&name=a')).rejects.toThrow('out of quota')
+})
+
+it('does not ask every shard again for each anonymous search for peers', async () => {
+  await using edge = await startCloudEdge({ cloud: { ...FAST, isolates: 1, requestsPerIsolate: 1_000 } })
+  const { id } = await openClient(edge.url)
+  const search = async () => expect((await fetch(`${edge.url}/v1/dht/peers/${id}`)).status).toBe(200)
+  await Promise.all(Array.from({ length: 40 }, search))
+  expect((await edge.meters()).objectRequests).toBeLessThanOrEqual(20)
 })
 
 it('answers 40 anonymous health requests with at most 8 object requests', async () => {

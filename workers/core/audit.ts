@@ -7,22 +7,17 @@
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
-import {
-  AUDIT_PAGE_MAX,
-  AUDIT_READS_EVERY_MS,
-  AUDIT_VALUE_LENGTH_MAX,
-  type AuditDetails,
-  type AuditService,
-} from '../../protocol/core/edge/audit.ts'
+import { AUDIT_PAGE_MAX, AUDIT_READS_EVERY_MS, AUDIT_VALUE_LENGTH_MAX, type AuditDetails, type AuditService } from '../../protocol/core/edge/audit.ts'
 import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
 import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 
 /** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
-/** When each kind of read was last recorded, keyed by action and address. This saves an object call for every repeated read. */
+/** When each kind of read was last recorded, keyed by its audit entry. This saves an object call for every repeated read. */
 const recordedReads = new Map<string, number>()
 const RECORDED_READS_MAX = 256
 
@@ -35,14 +30,21 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const entry = { action: `${c.req.method} ${routePath(c)}`, details, address: addressOf(c.req.raw) ?? null }
   if (c.req.method !== 'GET' && c.req.method !== 'HEAD')
     return void changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
-  const key = `${entry.action} ${entry.address}`
+  const key = JSON.stringify(entry)
   if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) return
   if (recordedReads.size >= RECORDED_READS_MAX) recordedReads.clear()
   const recorded = auditLog(c)
     .record(entry, true)
     .then((atMs) => void recordedReads.set(key, atMs))
-  if (access === 'admin') await recorded
+  if (access === 'admin') await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
   else c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
+}
+
+/** A used-up quota must not keep the administrator from making a backup or reading the audit, so the entry goes to the Worker's log. */
+function logInsteadOfStoring(entry: object, error: unknown): void {
+  if (quotaProblemOf(error) === undefined) throw error
+  // biome-ignore lint/suspicious/noConsole: this is the platform's log
+  console.log(JSON.stringify({ level: 'info', audit: entry }))
 }
 
 /** Adds values from the request's body to its entry. */

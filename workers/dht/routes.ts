@@ -118,6 +118,7 @@ export const dhtRoutes: Routes = {
   },
   'GET /v1/dht/peers/:target': {
     summary: 'Find the announced peers that are closest to a key',
+    description: 'In a small network, the answer can be up to a minute old.',
     access: { right: 'dht', anonymous: true },
     path: { target: key },
     query: { network, limit: limit(DHT_CLOSEST_MAX) },

@@ -13,6 +13,8 @@ import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
+import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
+import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
   /** Answers in the order of the requests. */
@@ -27,6 +29,11 @@ interface Bindings extends Env {
 }
 
 const tries = new ShardTreeCaches()
+
+/** How long a peer that announced itself through another isolate can be missing from the result of `closest`. */
+const PEER_LISTS_SHARED_MS = 60_000
+/** What each shard last answered to `closest`, by the name of its object. */
+const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT', 64)
 
 /**
  * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than an exception. Writes are
@@ -85,10 +92,38 @@ async function callShard(
 ): Promise<readonly ShardAnswer[] | undefined> {
   const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
   const name = shardObjectName(c.get('network'), shard, region)
+  const ask = async (requests: readonly ShardRequest[]) =>
+    (c.env as Bindings).SHARDS.getByName(name, options).ask(requests, await payerOf(c))
   try {
-    return await (c.env as Bindings).SHARDS.getByName(name, options).ask(requests, await payerOf(c))
+    const [request] = requests
+    if (request?.kind === 'closest' && requests.length === 1) return await askClosest(name, request, ask)
+    const answers = await ask(requests)
+    if (requests.some(({ kind }) => kind === 'put')) peerLists.delete(name)
+    return answers
   } catch (error) {
     if (quotaProblemOf(error) !== undefined) throw error
     return undefined
   }
+}
+
+/**
+ * In a small network, `closest` has to ask every shard to find enough peers, so one anonymous request would cost 16 object requests.
+ * But a shard with fewer peers than the limit returns all of them, whatever the target, and the isolate can reuse that answer.
+ */
+async function askClosest(
+  name: string,
+  request: Extract<ShardRequest, { kind: 'closest' }>,
+  ask: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
+): Promise<readonly ShardAnswer[]> {
+  let own: readonly ShardAnswer[] | undefined
+  const load = async () => {
+    own = await ask([{ ...request, limit: DHT_CLOSEST_MAX }])
+    return { atMs: Date.now(), value: own[0] }
+  }
+  const shared = await peerLists.get(name, PEER_LISTS_SHARED_MS, load).catch((error: unknown) => {
+    peerLists.delete(name) // The query retries a failed call, which must then reach the shard.
+    throw error
+  })
+  const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
+  return own ?? (isComplete ? [shared] : ask([request]))
 }

@@ -6,34 +6,19 @@ import { metricsService, type NetworkStatus } from '../../protocol/monitoring/se
 import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { Unavailable } from '../core/refusal.ts'
-import { sleep } from '../core/time-limit.ts'
+import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
 /** Longer than the 10 s after which an object hibernates, so that watchers do not keep the service awake. */
 export const SHARED_FOR_MS = 15_000
 /** Answers that an isolate keeps. Above this number, the oldest is dropped. */
 const ANSWERS_MAX = 64
-/** A request waits for an answer that another one loads for this long, and checks at this interval. */
-const LOAD_MS_MAX = 10_000
-const LOAD_CHECK_MS = 20
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything, and so does everybody if NETWORK_VIEW is \`open\`. Others see only totals,
 and on a closed edge nothing. A wrong token is refused.`
 export const ADMIN_ERRORS = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 
-interface Answer {
-  readonly atMs: number
-  readonly value: unknown
-}
-
-interface Entry {
-  atMs: number
-  /** Undefined while the answer loads. */
-  outcome?: { readonly value: unknown } | { readonly error: unknown }
-}
-
-const entries = new Map<string, Entry>()
+const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 
 /** Returns true if the caller may see single peers, false if it may see only totals, or a refusal. */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
@@ -54,26 +39,7 @@ export function statusOf(c: EdgeContext, network: string): Promise<NetworkStatus
 /** Returns a recent result of `load`, which must be JSON. A failure is shared too, so that a failing service is not asked more often. */
 export async function shared<T>(c: EdgeContext, key: string, load: () => Promise<T>): Promise<T> {
   const maxAgeMs = sharedForMs(c)
-  let entry = entries.get(key)
-  if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
-    entry = { atMs: Date.now() }
-    entries.delete(key)
-    entries.set(key, entry)
-    for (const oldest of entries.keys()) if (entries.size > ANSWERS_MAX) entries.delete(oldest)
-    try {
-      const { atMs, value } = await loadThroughCache(c, key, maxAgeMs, load)
-      Object.assign(entry, { atMs, outcome: { value } })
-    } catch (error) {
-      entry.outcome = { error }
-    }
-  }
-  // Requests share no promise, because the runtime ties a promise to the request that made it.
-  for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
-    if (waitedMs >= LOAD_MS_MAX) throw new Unavailable('the metrics service did not answer in time', maxAgeMs)
-    await sleep(LOAD_CHECK_MS)
-  }
-  if ('error' in entry.outcome) throw entry.outcome.error
-  return entry.outcome.value as T
+  return (await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))) as T
 }
 
 async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, load: () => Promise<unknown>) {
@@ -81,7 +47,7 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
   // The cache only saves requests, so its failures count as misses.
   const cached = await caches.default
     .match(url)
-    .then((hit) => hit?.json() as Promise<Answer> | undefined)
+    .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
     .catch(logFailure('reading the cache'))
   if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) return cached
   const answer = { atMs: Date.now(), value: await load() }

@@ -22,7 +22,8 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
 }
 
 function noteRefusal(edge: Edge, problem: unknown): void {
-  if (problem instanceof WaypostError && problem.code !== 'edge-unreachable') edge.refuse(problem)
+  if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code))
+    edge.refuse(problem)
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {

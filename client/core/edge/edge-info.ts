@@ -12,6 +12,7 @@ import {
   parseIceServers,
   parsePathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
+import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
@@ -57,7 +58,7 @@ export function untilClosed(
 export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
 
 /**
- * Rejects with `edge-unreachable`, or with `not-allowed` or `version-mismatch` if a retry would not help. The names of other edges are stored, in
+ * Rejects with `edge-unreachable` or `quota`, or with `not-allowed` or `version-mismatch` if a retry would not help. The names of other edges are stored, in
  * case this one fails.
  */
 export async function askEdge(
@@ -80,6 +81,8 @@ export async function askEdge(
   } catch (cause) {
     throw new WaypostError('edge-unreachable', `no answer from ${url.origin}`, { cause })
   }
+  const quota = quotaProblemOfResponse(response.status, text)
+  if (quota !== undefined) throw new WaypostError('quota', quota, { hint: 'The limit resets at 00:00 UTC.' })
   if (isTemporaryStatus(response.status))
     throw new WaypostError('edge-unreachable', `${url.origin} answers with status ${response.status}`, {
       hint: 'Try again later.',

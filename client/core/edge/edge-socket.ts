@@ -215,7 +215,7 @@ export class EdgeSocket {
       if (signal.aborted) return
       this.#admissionError = error
       // Failures of the network have the code `edge-unreachable`. Other exceptions, such as those of WebCrypto, would only repeat.
-      const isTemporary = error instanceof WaypostError && error.code === 'edge-unreachable'
+      const isTemporary = error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
       // Another edge may do what this one refuses, but it cannot help if the application refuses the user.
       const isFinal =
         error === rejection ||

@@ -1,6 +1,6 @@
 // The Bookkeeper service that stores the audit log of the deployment. It is excluded from backups, so that a restore cannot overwrite it.
 
-import { and, desc, eq, gt, lt, max, sql } from 'drizzle-orm'
+import { desc, eq, lt } from 'drizzle-orm'
 import {
   AUDIT_PAGE_MAX,
   AUDIT_READS_EVERY_MS,
@@ -13,6 +13,9 @@ import { Tables } from '../tables.ts'
 import { migrations } from './migrations/index.ts'
 import { entries } from './schema.ts'
 
+/** A read is compared with this many of the newest entries. A backup adds thousands, and Cloudflare bills each row that is read. */
+const COMPARED_MAX = 20
+
 export class AuditLog implements AuditService {
   readonly #tables: Tables
 
@@ -23,19 +26,14 @@ export class AuditLog implements AuditService {
   record(entry: Parameters<AuditService['record']>[0], isRead: boolean): number {
     const db = this.#tables.write()
     const nowMs = Date.now()
-    const isSame = and(eq(entries.action, entry.action), sql`${entries.address} IS ${entry.address}`)
-    const recent = db
-      .select()
-      .from(entries)
-      .where(and(gt(entries.atMs, nowMs - AUDIT_READS_EVERY_MS), isSame))
-    const earlier = isRead ? recent.limit(1).get() : undefined
-    if (earlier !== undefined) return earlier.atMs
-    const lastMs =
-      db
-        .select({ atMs: max(entries.atMs) })
-        .from(entries)
-        .get()?.atMs ?? 0
-    const atMs = Math.max(nowMs, lastMs + 1)
+    const newest = db.select().from(entries).orderBy(desc(entries.atMs)).limit(COMPARED_MAX).all()
+    const contentOf = ({ action, address, details }: typeof entry) =>
+      JSON.stringify([action, address, details])
+    const earlier = newest.find(
+      (each) => each.atMs > nowMs - AUDIT_READS_EVERY_MS && contentOf(each) === contentOf(entry),
+    )
+    if (isRead && earlier !== undefined) return earlier.atMs
+    const atMs = Math.max(nowMs, (newest[0]?.atMs ?? 0) + 1)
     db.insert(entries)
       .values({ ...entry, atMs })
       .run()

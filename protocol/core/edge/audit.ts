@@ -2,7 +2,7 @@
 
 /** Entries are deleted by age and never by count, so that a flood of requests cannot push one out. */
 export const AUDIT_RETENTION_MS = 90 * 86_400_000
-/** Monitors and backups read all the time. Reads of one route from one address are therefore recorded once in this period. */
+/** Monitors repeat their reads all the time, so identical reads from one address are recorded once in this period. */
 export const AUDIT_READS_EVERY_MS = 600_000
 export const AUDIT_PAGE_MAX = 500
 /** Longer values are cut off. */
@@ -23,7 +23,7 @@ export interface AuditEntry {
 }
 
 export interface AuditService {
-  /** Returns the `atMs` of the entry. With `isRead`, that may be a recent entry of the same action and address. */
+  /** Returns the `atMs` of the entry. With `isRead`, that may be a recent entry with the same content. */
   record(entry: Pick<AuditEntry, 'action' | 'details' | 'address'>, isRead: boolean): number
   complete(atMs: number, status: number, details: AuditDetails): void
   /** Returns a page, the newest first. */

@@ -2,11 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import {
-  AUDIT_READS_EVERY_MS,
-  AUDIT_RETENTION_MS,
-  type AuditEntry,
-} from '../../../protocol/core/edge/audit.ts'
+import { AUDIT_READS_EVERY_MS, AUDIT_RETENTION_MS, type AuditEntry } from '../../../protocol/core/edge/audit.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../../workers/core/index.ts'
@@ -87,6 +83,16 @@ it('an admin route does nothing if its entry cannot be stored', () =>
     bindings.BOOKKEEPERS = BOOKKEEPERS
     expect(status).toBe(500)
     expect((await asAdmin('GET', '/network/blacklist?network=unaudited')).body.entries).toEqual([])
+  }))
+
+it('the audit log records each object that is read, so one read cannot hide another', () =>
+  administered(async () => {
+    for (const path of [STORAGE, STORAGE.replace('audited', 'second')])
+      await asAdmin('GET', path, undefined, from('192.0.2.9'))
+    expect(await entriesOf('192.0.2.9')).toMatchObject([
+      { details: { name: 'second/1' } },
+      { details: { name: 'audited/1' } },
+    ])
   }))
 
 it('the audit log records repeated reads once in ten minutes, and deletes entries after 90 days', () =>

@@ -23,6 +23,7 @@ export interface BudgetStatus {
 export interface BudgetService {
   draw(payer: number, cost: Cost, advance: Amount): Draw
   release(bytes: number): void
+  restored(bytes: number): void
   status(): BudgetStatus
 }
 

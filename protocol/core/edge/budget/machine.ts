@@ -19,6 +19,9 @@ import {
 
 const DAY_MS = 86_400_000
 
+/** A backup does not say when its data expires, so the ledger assumes this lifetime. */
+const RESTORED_DAYS = 30
+
 export interface Amount {
   /** Rows as Cloudflare counts them, including those that deleting the data will write. */
   readonly rows: number
@@ -72,6 +75,13 @@ export class Ledger {
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
     state.expiring.set(expiresOn, (state.expiring.get(expiresOn) ?? 0) + granted.bytes)
     return { advance }
+  }
+
+  /** Counts bytes that an administrator has restored from a backup. They belong to no payer, and are never refused. */
+  restored(bytes: number, nowMs: number): void {
+    const { expiring } = this.state
+    const expiresOn = dayOf(nowMs) + RESTORED_DAYS
+    expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
   }
 
   /** Notes that bytes were deleted before their time. Taking those that expire first can only overestimate what stays. */

@@ -18,3 +18,9 @@ export function quotaProblemOf(error: unknown): string | undefined {
   // Drizzle wraps the errors of the storage.
   return quotaProblemOf(error.cause)
 }
+
+/** Recognises the page with error 1027, which Cloudflare sends without running the Worker. Returns undefined for any other response. */
+export function quotaProblemOfResponse(status: number, body: string): string | undefined {
+  const isLimit = status === 429 && /(?:error code:|Error) 1027\b/.test(body)
+  return isLimit ? "Cloudflare's Free plan has reached its limit for Worker requests" : undefined
+}

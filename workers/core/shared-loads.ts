@@ -1,0 +1,61 @@
+// A cache of values that are expensive to load, shared by all requests of an isolate, including those that arrive during the load.
+
+import { Unavailable } from './refusal.ts'
+import { sleep } from './time-limit.ts'
+
+/** A request waits this long for a value that another request is loading, and checks at this interval. */
+const LOAD_MS_MAX = 10_000
+const LOAD_CHECK_MS = 20
+
+export interface Loaded<T> {
+  /** When the value was read from its source, which is earlier than now if it came from another cache. */
+  readonly atMs: number
+  readonly value: T
+}
+
+interface Entry<T> {
+  atMs: number
+  /** Undefined while the value loads. */
+  outcome?: { readonly value: T } | { readonly error: unknown }
+}
+
+export class SharedLoads<T> {
+  readonly #entries = new Map<string, Entry<T>>()
+  readonly #source: string
+  readonly #sizeMax: number
+
+  /** `source` names where the values come from, for errors. Above `sizeMax` values, the oldest is dropped. */
+  constructor(source: string, sizeMax: number) {
+    this.#source = source
+    this.#sizeMax = sizeMax
+  }
+
+  /** Returns a recent result of `load`. A failure is shared too, so that a failing source is not called more often. */
+  async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
+    const entries = this.#entries
+    let entry = entries.get(key)
+    if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
+      entry = { atMs: Date.now() }
+      entries.delete(key)
+      entries.set(key, entry)
+      for (const oldest of entries.keys()) if (entries.size > this.#sizeMax) entries.delete(oldest)
+      try {
+        const { atMs, value } = await load()
+        Object.assign(entry, { atMs, outcome: { value } })
+      } catch (error) {
+        entry.outcome = { error }
+      }
+    }
+    // Requests cannot share a promise, because the runtime ties it to the request that created it.
+    for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
+      if (waitedMs >= LOAD_MS_MAX) throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
+      await sleep(LOAD_CHECK_MS)
+    }
+    if ('error' in entry.outcome) throw entry.outcome.error
+    return entry.outcome.value
+  }
+
+  delete(key: string): void {
+    this.#entries.delete(key)
+  }
+}
