@@ -11,7 +11,7 @@ import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
-import { writeWorker, readSettings } from './worker-config.ts'
+import { readSettings, writeWorker } from './worker-config.ts'
 
 // Makes Vite's development server route like a deployment: a path goes to its file, then to the
 // Worker. A page load that neither answers gets 404.html or index.html.

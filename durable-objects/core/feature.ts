@@ -55,6 +55,8 @@ export interface PeerAdmission {
 
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
+  /** True if the room closed its sockets on waking because the edge's settings had changed. No `remove` effect reports that. */
+  hasClosedStale(): boolean
   members(): Iterable<Member>
   /** Empty if the platform did not say where the member is. */
   regionOf(member: Member): Region | ''

@@ -68,6 +68,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       get memberCount() {
         return connections.count
       },
+      hasClosedStale: () => this.sockets.hasClosedStale,
       members: () => connections.all(),
       regionOf: (member: Member) => connections.regionOf(member),
       payerOf: (member: Member) => connections.payerOf(member),

@@ -140,6 +140,8 @@ export class Sockets<State> {
    * differ.
    */
   #fingerprint: string
+  /** True if sockets were closed on waking, without notifying the object. */
+  hasClosedStale = false
   #isChecked = false
   #isRestored = false
   #sweptAtMs = 0
@@ -392,6 +394,7 @@ export class Sockets<State> {
       this.detach(each)
       this.sendClose(each, 'edge-changed')
     }
+    this.hasClosedStale = true
     return true
   }
 

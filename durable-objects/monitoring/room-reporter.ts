@@ -43,6 +43,7 @@ export class RoomReporter implements RoomObserver {
     this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
     this.#monitor = new RoomMonitor(this.#reporter.everyMs)
     for (const member of room.members()) this.#restore(member)
+    if (room.hasClosedStale()) this.#reporter.changed(undefined)
   }
 
   #restore(member: Member): void {

@@ -2,7 +2,9 @@
 
 import { expect, it } from 'vitest'
 import { codeOf, openRoom } from '../support/clients.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED } from '../support/tokens.ts'
 
 it('metrics: show the links, errors and time without an edge of real clients', {
   tags: ['slow'],
@@ -28,4 +30,19 @@ it('metrics: show the links, errors and time without an edge of real clients', {
   } finally {
     await edge.stop()
   }
+})
+
+it('stops counting the peers whose sockets were closed because the edge was closed', async () => {
+  await using edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  const peers = async () => {
+    await edge.advance(20_000) // Answers are cached for 15 seconds.
+    const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
+    return (await (await fetch(`${edge.url}/network/health`, { headers })).json()).peers
+  }
+  const { rooms } = await openRoom(edge.url, [{}, {}])
+  await expect.poll(peers).toBe(2)
+  await edge.evict()
+  await edge.deploy({ vars: CLOSED })
+  await codeOf(rooms[0]?.channel('chat').send('hello', { timeoutMs: 5_000 }) as Promise<unknown>)
+  await expect.poll(peers, { interval: 1_000, timeout: 3_000 }).toBe(0)
 })

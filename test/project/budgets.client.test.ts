@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { patiently } from '../../cli/admin-api.ts'
+import { withRetries } from '../../cli/admin-api.ts'
 import { doctor } from '../../cli/doctor.ts'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { openDht } from '../../client/dht/index.ts'
@@ -236,7 +236,7 @@ it('lets an administrator read, but not change, while Cloudflare accepts no more
   await using edge = await startCloudEdge({ cloud: FAST })
   const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
   const admin = (method: string, path: string) =>
-    patiently(new URL(edge.url), () => fetch(edge.url + path, { method, headers }))
+    withRetries(new URL(edge.url), () => fetch(edge.url + path, { method, headers }))
   await edge.setLimits({ rowsWritten: 0 })
   expect(await admin('GET', '/v1/backup/objects')).toEqual({ objects: [] })
   await expect(admin('DELETE', '/v1/backup/storage?binding=SHARDS&name=a')).rejects.toThrow('out of quota')

@@ -7,13 +7,19 @@
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
-import { AUDIT_PAGE_MAX, AUDIT_READS_EVERY_MS, AUDIT_VALUE_LENGTH_MAX, type AuditDetails, type AuditService } from '../../protocol/core/edge/audit.ts'
+import {
+  AUDIT_PAGE_MAX,
+  AUDIT_READS_EVERY_MS,
+  AUDIT_VALUE_LENGTH_MAX,
+  type AuditDetails,
+  type AuditService,
+} from '../../protocol/core/edge/audit.ts'
 import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
 import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
-import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 
 /** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()

@@ -72,6 +72,11 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
+/** A member sends its proof before any message. If we have none, it has sent nothing, unless we were cut off. */
+function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
+  return state === 'asked' ? Boolean(wasInterrupted || member.cameWhileAway) : state !== 'different'
+}
+
 class PasswordFilter implements RoomListener {
   readonly proven = new Set<KnownMember>()
   readonly #room: ProtectedRoom
@@ -126,12 +131,8 @@ class PasswordFilter implements RoomListener {
     clearTimeout(check?.retry)
     this.#checks.delete(member)
     if (this.proven.delete(member)) this.#listener.departed(member, departure)
-    // The application never saw this member, although it may have known the password and sent messages while we were cut off.
-    else if (
-      this.#hasEntered &&
-      check?.state !== 'different' &&
-      (check?.wasInterrupted || member.cameWhileAway)
-    )
+    // The application never saw this member, although it may have known the password and sent messages.
+    else if (this.#hasEntered && check !== undefined && mayHaveSent(check))
       this.broadcastReported({ kind: 'missedVisitor' })
     this.#decide()
   }

@@ -2,7 +2,11 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { AUDIT_READS_EVERY_MS, AUDIT_RETENTION_MS, type AuditEntry } from '../../../protocol/core/edge/audit.ts'
+import {
+  AUDIT_READS_EVERY_MS,
+  AUDIT_RETENTION_MS,
+  type AuditEntry,
+} from '../../../protocol/core/edge/audit.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { withCore } from '../../../workers/core/index.ts'

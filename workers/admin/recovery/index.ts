@@ -1,12 +1,35 @@
 // The backup routes, which list the objects that store data and read or write their pages. All of them need the admin token.
 
-import { BACKED_UP, type CatalogService, DRILL_NETWORK, OBJECT_NAME_LENGTH_MAX, OUTCOMES, PAGE_BYTES_MAX, type RecoveryRequest, type StoredObject, storeOf, TIME_TRAVEL_MS } from '../../../protocol/admin/recovery/pages.ts'
+import {
+  BACKED_UP,
+  type CatalogService,
+  DRILL_NETWORK,
+  OBJECT_NAME_LENGTH_MAX,
+  OUTCOMES,
+  PAGE_BYTES_MAX,
+  type RecoveryRequest,
+  type StoredObject,
+  storeOf,
+  TIME_TRAVEL_MS,
+} from '../../../protocol/admin/recovery/pages.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
+import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { readAtMost } from '../../core/request-body.ts'
-import { bytes, count, described, JSON_TYPE, json, list, networkName, object, oneOf, only, text } from '../../core/schema.ts'
-import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
+import {
+  bytes,
+  count,
+  described,
+  JSON_TYPE,
+  json,
+  list,
+  networkName,
+  object,
+  oneOf,
+  only,
+  text,
+} from '../../core/schema.ts'
 
 type Send = (query: RecoveryRequest) => Promise<string | undefined>
 type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>

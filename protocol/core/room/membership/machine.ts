@@ -255,8 +255,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   }
 
   #departed(member: Member, hasLeft: boolean, nowMs: number): void {
-    // A visitor that sends a message and leaves at once still joins first, so that the message has a sender.
-    if (member.state === 'arriving' && hasLeft && this.#held.has(member.id)) this.#announce(member, 'join')
+    // A visitor that leaves at once still joins first. It may have sent messages, and if they do not arrive, its `leave` is the only sign.
+    if (member.state === 'arriving' && hasLeft) this.#announce(member, 'join')
     const wasAnnounced = member.state !== 'arriving'
     member.state = 'left'
     this.#count--
