@@ -227,7 +227,7 @@ describe('doctor', () => {
       const response = await route.fetch()
       await route.fulfill({ response, json: { ...(await response.json()), turn: true } })
     })
-    const error = { code: 'turn-unavailable', message: 'the TURN service does not answer; try again' }
+    const error = { code: 'turn-unavailable', message: 'the TURN service is not responding; try again' }
     await page.route('**/v1/turn*', (route) => route.fulfill({ status: 503, json: { error } }))
     await page.goto(`${edge.url}/#doctor`)
     await done(page)

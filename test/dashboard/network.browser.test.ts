@@ -207,7 +207,7 @@ describe('administration', () => {
     await tab.find('#blacklist-id').fill(outlaw.id)
     await tab.find('#blacklist-note').fill(MARKUP)
     await tab.find('#blacklist-note').press('Enter')
-    await tab.says('#blacklist-said', 'One peer is on it.')
+    await tab.says('#blacklist-said', 'One peer is banned.')
     await tab.says('#blacklist-rows', MARKUP)
     await tab.says('#audit-rows', /POST \/network\/blacklist.*201.*reason: admin/s)
     expect(await tab.find('main img, main script').count()).toBe(0)
@@ -260,7 +260,7 @@ describe('administration', () => {
     await button.click()
     await button.click()
     await expect.poll(() => edgeSaysOf(outlaw.id)).toBeFalsy()
-    await tab.says('.peer-listing button', 'Put on the blacklist')
+    await tab.says('.peer-listing button', 'Add to blacklist')
     expect(await edgeSaysOf(good.id)).toBeNull()
   })
 

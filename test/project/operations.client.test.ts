@@ -99,5 +99,5 @@ it('docs/operations.md: its secrets are valid, and a local edge says that it can
     ?.replace(/--at .*/, `--at ${new Date(Date.now() - 60_000).toISOString()}`)
   await expect
     .poll(() => run(rewind as string), { timeout: 60_000 })
-    .toContain('only an edge at Cloudflare can go back in time')
+    .toContain('point-in-time recovery works only on Cloudflare')
 })

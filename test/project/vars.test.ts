@@ -34,7 +34,7 @@ describe('the vars of a configuration file', () => {
     const coturn = { TURN_URLS: 'turn:turn.example' }
     expect(problemsInVars(coturn)).toEqual([])
     expect(problemsInVars({ ...coturn, TURN_KEY_ID: 'key' })).toEqual([
-      'TURN_KEY_ID and TURN_URLS are both set; one of them makes the credentials',
+      'TURN_KEY_ID and TURN_URLS are both set, but only one TURN provider can be used',
     ])
   })
 

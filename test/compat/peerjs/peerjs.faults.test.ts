@@ -10,6 +10,6 @@ it('hostile frames do not disturb honest clients', async () => {
   expect((await attack(wire, (edge) => hostileFrames(wire, edge, 300, 1))).faults).toEqual([])
 })
 
-it('the original crashes on a single malformed frame', async () => {
+it('the original PeerServer crashes on a single malformed frame', async () => {
   expect(await diesOf(PEER_SERVER, '/peerjs?key=peerjs&id=mallory&token=t', '{')).toBe(true)
 })

@@ -147,7 +147,7 @@ describe('rotation of PASS_SECRET', () => {
     ['PASS_SECRET', ''],
     ['PASS_SECRET', 'short'],
     ['PASS_SECRET_PREVIOUS', 'short'],
-  ])('with %s = "%s", refuses all joins as misconfigured', async (name, value) => {
+  ])('refuses all joins as misconfigured when %s is "%s"', async (name, value) => {
     await deployedWith({ [name]: value }, async () => expectRefused(await offerOf(joinOf()), 'misconfigured'))
   })
 })
@@ -172,7 +172,7 @@ describe('renewed pass', () => {
     await (await enters(join, joinSubprotocols(join, pass), path)).welcomed()
   })
 
-  it('renews a pass after it was evicted from memory', async () => {
+  it('is issued even after the room was evicted from memory', async () => {
     const member = await RoomSocket.join('sleepy')
     await member.welcomed()
     await evictDurableObject(roomObject('sleepy'))
@@ -191,7 +191,7 @@ describe('renewed pass', () => {
     expect(readPass((await again.next('pass')).pass)?.capabilities).toBe(CAPABILITY.rooms)
   })
 
-  it('limits the rate of pass renewals', async () => {
+  it('cannot be requested faster than the rate limit', async () => {
     const member = await RoomSocket.join('greedy')
     await member.welcomed()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))

@@ -92,7 +92,7 @@ it.each([
   '{"path":"v1/../compat/y-webrtc","subprotocols":[]}',
   '{"path":"v1/bootstrap","subprotocols":[]}',
   '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
-])('a tunnel %s is malformed', async (body) => {
+])('refuses to open a tunnel as malformed: %s', async (body) => {
   expect((await ask('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
 })
 

@@ -54,11 +54,11 @@ it('FEATURES disables exactly the routes of the optional features that it does n
   }
 })
 
-it('a misspelt name is a configuration error', async () => {
+it('a misspelt name in FEATURES is a configuration error', async () => {
   expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
 })
 
-it('a custom Worker names the configuration entries that an exported feature still needs', async () => {
+it('reports the configuration entries that a feature exported by a custom Worker still needs', async () => {
   exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
   onTestFinished(() => void delete exportedFeatures.extra)
   expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({

@@ -70,7 +70,7 @@ describe('setting', () => {
 })
 
 describe('lists', () => {
-  it('list of names allows or denies, but cannot mix both', () => {
+  it('a list of names allows or denies, but cannot mix both', () => {
     const only = parseAllowed('DE, FR', isCountry)
     const except = parseAllowed('!DE,!FR', isCountry)
     const any = parseAllowed(' ', isCountry)
@@ -86,7 +86,7 @@ describe('lists', () => {
     for (const wrong of ['AS64496', '0', '-1', '1e3']) expect(parseAllowed(wrong, isAsn)).toBeUndefined()
   })
 
-  it('list of origins accepts them as browsers write them', () => {
+  it('a list of origins accepts the form that browsers send', () => {
     for (const good of [
       'https://app.example',
       'http://localhost:8787',
@@ -115,7 +115,7 @@ describe('lists', () => {
     expect(parseOrigins('https://a.example,*')).toBeUndefined()
   })
 
-  it('list of edges accepts valid edges, and refuses unknown fields', () => {
+  it('a list of edges accepts valid edges, and refuses unknown fields', () => {
     expect(parseEdges([{ url: 'https://a.example', region: 'weur', weight: 2 }])).toHaveLength(1)
     for (const wrong of [
       [{ url: 'https://a.example/path' }],

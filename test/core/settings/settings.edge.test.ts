@@ -65,7 +65,7 @@ describe('edge with invalid settings', () => {
     })
   })
 
-  it('the edge works again', async () => {
+  it('works again once the settings are corrected', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () =>
       expect((await ask('/health')).status).toBe(500),
     )

@@ -133,7 +133,7 @@ function dropsOf(room: string): Promise<Attack['drops']> {
 }
 
 it(
-  'room without rate limits: honest members are not disturbed by hostile frames',
+  'hostile frames do not disturb honest members, even in a room without rate limits',
   async () => {
     await deployedWith(UNLIMITED, async () => {
       const { attackers, handled, drops } = await attack('unlimited', 6_000 * TIMES, 10)
@@ -153,7 +153,7 @@ it(
 const ROUND_MS = 100
 
 it(
-  'room with rate limits: removes hostile members again and again',
+  'a room with rate limits keeps removing hostile members',
   async () => {
     vi.useFakeTimers({ toFake: ['Date'] })
     try {

@@ -105,7 +105,7 @@ describe('reconnecting peer', () => {
 })
 
 describe('connection of a peer', () => {
-  it('another peer cannot take it over with the same session', async () => {
+  it('cannot be taken over by another peer with the same session', async () => {
     const [alice, bob] = [await RoomSocket.join('taken'), await RoomSocket.join('taken')]
     await alice.welcomed()
     const { address } = await bob.welcomed()
@@ -120,7 +120,7 @@ describe('connection of a peer', () => {
     expect(bob.closed).toBeUndefined()
   })
 
-  it('a connection cannot be taken over with a stolen pass and the data that members see', async () => {
+  it('cannot be taken over with a stolen pass and the data that members see', async () => {
     const [alice, bob] = [await RoomSocket.join('stolen'), await RoomSocket.join('stolen')]
     const { address } = await bob.welcomed()
     await alice.welcomed()
