@@ -17,13 +17,13 @@ type Query = Readonly<Record<string, string | number | boolean | undefined>>
 
 export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
 
-/** The token in .dev.vars is only for the edge on this machine. */
+/** Finds the admin token. The one in .dev.vars is only ever sent to an edge on this machine. */
 export function findAdminToken(edge: URL): string | undefined {
   const mayRead = isLocal(edge) && existsSync(DEV_VARS)
   return process.env.ADMIN_TOKEN || (mayRead ? readDevVars('.').ADMIN_TOKEN : undefined)
 }
 
-/** Returns the option `token` of `connect()`, if the environment has the secret of a closed edge. */
+/** Returns the `token` option for `connect()` if TOKEN_SECRET is set in the environment. */
 export function tokenFor(network: string) {
   const { TOKEN_SECRET: secret } = process.env
   return secret ? { token: () => createToken(secret, { networks: [network] }) } : {}

@@ -23,7 +23,7 @@ function devRoutes(folder: string, worker: string | undefined) {
   const has = (path: string) => existsSync(join(folder, path))
   const route: Middleware = (incoming, response, next) => {
     const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
-    // Vite serves pages after this middleware. It has added the extension already.
+    // Vite serves HTML pages after this middleware, and has already appended the extension.
     if (pathname.endsWith('.html') && has(pathname)) return next()
     const isPageLoad = incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
     const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
@@ -43,7 +43,7 @@ function devRoutes(folder: string, worker: string | undefined) {
   }
   return {
     name: 'waypost-routes',
-    // Vite adds the middleware of a returned function after its own for files.
+    // Returning a function makes Vite install our middleware after its own static file handler.
     configureServer: (server: { readonly middlewares: { use(middleware: Middleware): void } }) => () =>
       server.middlewares.use(route),
   }
@@ -58,7 +58,7 @@ const METERS_EVERY_MS = 10_000
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
 export interface DevOptions {
-  /** A built site, which is served as after a deploy. Without it, Vite serves the sources. */
+  /** A built site to serve the way a deploy would. If it is undefined, Vite serves the sources. */
   readonly folder: string | undefined
   readonly port: number | undefined
   readonly isShared: boolean
@@ -141,7 +141,7 @@ async function servePage(project: Project, edge: string, isShared: boolean): Pro
   const { root, server: defaults } = await resolveConfig({ root: project.folder }, 'serve')
   const logger = createLogger('warn', { allowClearScreen: false })
   const logError = logger.error.bind(logger)
-  // A tab that closes resets its socket. Vite would print two stack traces for that.
+  // Closing a tab resets its socket, for which Vite would print two stack traces.
   logger.error = (message, options) => {
     if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) logError(message, options)
   }
@@ -244,7 +244,7 @@ function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonl
 
 const PARENT_CHECK_MS = 250
 
-/** Resolves when the process gets a signal to stop. npm does not pass SIGTERM on, so the end of the parent counts too. */
+/** Resolves when the process is told to stop. npm does not forward SIGTERM, so we also stop when the parent process exits. */
 function stopSignal(): Promise<void> {
   return new Promise((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => resolve())

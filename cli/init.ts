@@ -15,7 +15,7 @@ const PACKAGE = fileURLToPath(new URL('../../', import.meta.url))
 /** Installed in the versions that Waypost itself is tested with. Exact versions, because npm on an old Node would choose older packages. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
-/** npm runs the install scripts of these packages only if the application says so. */
+/** npm runs a package's install scripts only if the application allows it, and these packages need theirs. */
 const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']

@@ -82,7 +82,7 @@ export class Project {
     return '@cloudflare/vite-plugin' in { ...dependencies, ...devDependencies }
   }
 
-  /** The name of the Worker. Two applications with one name would replace each other, so there is no constant default. */
+  /** The name of the Worker. There is no fixed default, because two applications with the same name would overwrite each other. */
   get name(): string {
     const given = (this.#packageJson().name ?? basename(this.folder)).replace(/^@.*\//, '')
     const words = given.toLowerCase().match(/[a-z\d]+/g)

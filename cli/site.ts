@@ -40,14 +40,14 @@ const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
 /** Cloudflare allows 100 rules of up to 2,000 characters per line. We leave half of the rules to the application. */
 const RULES_MAX = 50
 const HINTS_MAX = 10
-/** Larger files are not kept for the offline start, because each visitor would download them. */
+/** Larger files are not precached for offline use, because every visitor would have to download them. */
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 
 /** Bundlers end a name with eight base64url characters, or with hex digits. */
 const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
 /** Parts of ordinary names, such as facebook, SemiBold, 20260101, 1200x630 and dark-2x. */
 const WORDS = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
-/** These files of a folder are never published. */
+/** Files and folders with these names are never published. */
 const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
 /** Copies the site from `source` to `target` and adds the generated files there. */
@@ -80,7 +80,7 @@ export function prepareSite(source: string, target: string): void {
   )
 }
 
-/** Returns the paths of all files, as in a URL. */
+/** Returns the URL paths of all files in the site. */
 function filesOf(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
     .filter((name) => !PRIVATE.test(name))
@@ -147,6 +147,6 @@ function headersOf(
           .join(', ')}\n`,
     )
   const rules = [...(sets('Cache-Control') ? [] : cacheRules), ...(sets('Link') ? [] : hints)]
-  // Of two rules with the same path, Cloudflare keeps only the last.
+  // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go last.
   return `${rules.slice(0, RULES_MAX).join('')}${own}`
 }

@@ -57,7 +57,7 @@ async function allocate(socket: Socket, server: Server, { username, credential }
   return answer.readUInt16BE(0) === ALLOCATED && !stunAttributes(answer).has(ERROR_CODE) ? 'works' : 'refused'
 }
 
-/** Sends a request until it is answered. Returns undefined if it is not. */
+/** Repeats a request until the server responds. Resolves to undefined on timeout. */
 function exchange(
   socket: Socket,
   { host, port }: Server,
@@ -165,7 +165,7 @@ function publicAddresses(servers: readonly Server[], timeoutMs: number): Promise
   })
 }
 
-/** Returns a message of this type without attributes. `id` is its transaction, as 24 hexadecimal digits. */
+/** Builds a STUN message without attributes. `id` is the transaction id, as 24 hexadecimal digits. */
 export function stunMessage(type: number, id: string): Buffer {
   const message = Buffer.alloc(HEADER_BYTES)
   message.writeUInt16BE(type, 0)

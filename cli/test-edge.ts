@@ -16,7 +16,7 @@ export interface TestEdge extends Controls, AsyncDisposable {
   readonly url: string
   /** Returns a new URL whose requests come from this IP address. `cf` replaces fields of `request.cf`, such as `country` or `asn`. */
   urlFrom(address: string, cf?: Readonly<Record<string, unknown>>): string
-  /** Cuts a client off from the edge, or lets it back. Direct connections between browsers stay open. */
+  /** Disconnects a client from the edge, or lets it reconnect. Direct connections between browsers stay open. */
   setOnline(waypost: { status(): { readonly edge: string } }, online: boolean): void
   close(): Promise<void>
 }

@@ -21,7 +21,7 @@ const REASONS: Readonly<Record<string, string>> = {
 
 const CODE_CHARS_MAX = 40
 
-/** An unknown reason comes from an edge of another version. */
+/** Describes the reason for a ban. An edge of another version may send a reason that we do not know. */
 function reasonWords(reason: string): string {
   return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? sanitize(reason, CODE_CHARS_MAX)
 }

@@ -16,7 +16,7 @@ export interface CompatState<Saved> {
   activeAtMs: number
 }
 
-/** Raise this when `CompatState` changes, or what any object saves in it. */
+/** Increment this whenever `CompatState`, or the value that any object saves in it, changes shape. */
 export const COMPAT_VERSION = 2
 /** Saving an attachment is slow, so the time of a socket's last frame is updated only after this fraction of its silence timeout. */
 const ACTIVITY_PRECISION = 0.2
@@ -120,7 +120,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return !this.isSilent(socket, nowMs, state.activeAtMs) || super.exceeded(socket, 'vanished')
   }
 
-  /** Only malformed frames count as offences. An attacker can make an honest client answer too fast, or read too slowly. */
+  /**
+   * Only malformed frames count as offences, because an attacker can trick an honest client into sending too fast or reading too slowly.
+   */
   override close(socket: WebSocket, code: RefusalCode): void {
     if (code === 'malformed') this.noteDropped(socket, code)
     super.close(socket, code)

@@ -23,7 +23,7 @@ export interface Connection {
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
-  /** The last event in which the member was sent something. */
+  /** The number of the last event in which something was sent to the member. */
   turn: number
   /** True if the attachment is older than the member's record. */
   stale: boolean

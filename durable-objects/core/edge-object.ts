@@ -44,7 +44,7 @@ export function tracedFetch(
     ctx.waitUntil(post(collector, settings.TRACE_HEADERS, JSON.stringify(exportRequest(service, [span]))))
     return response
   }
-  // A synchronous answer stays synchronous, so sockets are accepted in the order in which they came.
+  // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
   const answered = answer()
   return answered instanceof Promise ? answered.then(traced) : traced(answered)
 }

@@ -58,21 +58,21 @@ export interface ObservedRoom extends ConnectedObject {
   /** True if the room closed its sockets on waking because the edge's settings had changed. No `remove` effect reports that. */
   hasClosedStale(): boolean
   members(): Iterable<Member>
-  /** Empty if the platform did not say where the member is. */
+  /** Returns the member's region, or an empty string if it is unknown. */
   regionOf(member: Member): Region | ''
   /** Returns the member's note, also just after it has left. A member has one note. It survives hibernation, and holds the room's metrics. */
   noteOf(member: Member): string | undefined
-  /** Also known just after the member has left. */
+  /** This still works just after the member has left. */
   payerOf(member: Member): Payer
   saveNote(member: Member, note: string): void
-  /** Undefined on an open edge. */
+  /** This is undefined on an open edge, which has no access control. */
   leaseOf(member: Member): Lease | undefined
 }
 
 export interface RoomObserver {
   /** Called after each event in the room, with the effects that it produced. */
   observe(effects: readonly RoomEffect[], nowMs: number): void
-  /** Called for a message that a member sent to this feature. Returns why the message is dropped, if it is. */
+  /** Called when a member sends a message to this feature. Returns a reason if the message is dropped. */
   receive?(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
   admit?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined

@@ -25,7 +25,7 @@ export class FrameBatcher {
   readonly #connections: Connections
   readonly #overflowing: (connection: Connection) => void
   #waiting: Connection[] = []
-  /** The number of the current event. */
+  /** A counter that identifies the current event. */
   #turn = 0
   #turnMs = 0
   /** True while frames of several events share messages. */
@@ -88,7 +88,7 @@ export class FrameBatcher {
     connection.stale = true
   }
 
-  /** Call this at the end of each event. */
+  /** Flushes the queued frames, or schedules a flush if the room is busy. Call this at the end of each event. */
   end(): void {
     if (this.#waiting.length === 0) return
     if (!this.#gathering || this.#turnMs - this.#waitingSinceMs > WAIT_MS_MAX) {

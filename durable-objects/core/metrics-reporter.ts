@@ -64,7 +64,7 @@ export class MetricsReporter {
     this.#isSending = true
     for (let failures = 0; this.#changes > 0; ) {
       const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
-      // Even without a delay, the event that caused the change ends first.
+      // Awaiting even when there is no delay lets the event that caused the change finish first.
       await (waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined)
       const delayMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
       const nowMs = Date.now()

@@ -109,12 +109,12 @@ export class Newcomer {
     this.lease = parseLease(headers.get(LEASE_HEADER))
   }
 
-  /** False for the client of another library. */
+  /** Returns false for a third-party client. */
   get isWaypost(): boolean {
     return this.headers.get('Sec-WebSocket-Protocol') === SUBPROTOCOL
   }
 
-  /** Compression is off in wrangler.toml. The platform ignores a header for it here. */
+  /** Returns the upgrade response. WebSocket compression is disabled in wrangler.toml, because the platform ignores that header here. */
   response(): Response {
     const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
     return new Response(null, { status: 101, webSocket: this.#client, headers })
@@ -146,7 +146,7 @@ export class Sockets<State> {
   #isRestored = false
   #sweptAtMs = 0
 
-  /** By default the network is the beginning of the object's name. */
+  /** By default, the network is taken from the prefix of the object's name. */
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
@@ -179,7 +179,7 @@ export class Sockets<State> {
     return this.#isRestored
   }
 
-  /** False if the sockets came through a Worker with other settings than this object has. They must not be given passes. */
+  /** False if the sockets were admitted by a Worker whose settings differ from this object's. Their passes must then not be renewed. */
   get areCurrent(): boolean {
     return this.#fingerprint === admissionFingerprint(this.env)
   }
@@ -320,7 +320,7 @@ export class Sockets<State> {
     answerClose(socket, code, reason)
   }
 
-  // Subclasses override the rest for the sockets of other libraries.
+  // Subclasses override the methods below to handle third-party clients.
 
   protected track(socket: WebSocket, state: State): void {
     this.#open.set(socket, state)
@@ -517,7 +517,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   /** Called when a newcomer is refused, for any reason. */
   protected onRefused(_refusal: Refusal): void {}
 
-  /** Stays synchronous if it can, so that sockets are accepted in the order in which they came. */
+  /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
   override fetch(request: Request): Response | Promise<Response> {
     return tracedFetch(this.ctx, this.env, this.className, request, () => {
       this.sockets.closeExpired?.()

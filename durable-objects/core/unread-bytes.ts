@@ -16,7 +16,9 @@ const UNREAD_ADDRESS_SHARE = 0.25
 const UNREAD_COUNT_EVERY = 2 * MIB
 
 interface Backlog {
-  /** Weak, because `bufferedAmount` keeps its value after the connection has broken. */
+  /**
+   * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only garbage collection shows that it is gone.
+   */
   readonly socket: WeakRef<WebSocket>
   readonly address: AddressBacklogs
   largestFrame: number

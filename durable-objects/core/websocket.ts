@@ -18,7 +18,7 @@ export function answerKeepAlives(ctx: DurableObjectState): void {
   ctx.setWebSocketAutoResponse(pingAndPong)
 }
 
-/** Sends a refusal frame for programs, then closes the socket with a code and its name, which developer tools show. */
+/** Sends a refusal frame for the client to parse, then closes the socket with a code and reason that show up in developer tools. */
 export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0, detail?: string): void {
   sendTo(socket, encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
   try {

@@ -3,6 +3,7 @@
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
@@ -47,7 +48,6 @@ import {
   SocketObject,
   type SocketSettings,
 } from '../core/sockets.ts'
-import { rejectIfLate } from '../core/timeout.ts'
 import { sendTo } from '../core/websocket.ts'
 import { TopicReporter } from './topic-reporter.ts'
 
@@ -271,7 +271,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
   /** Tries twice. After that, the machine sees to it that the subscribers behind that object are told. */
   async #call(node: string, call: RelayCall): Promise<void> {
-    const relay = (stub: RelayStub) => rejectIfLate(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
+    const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
     const tally = await this.#relays.call(node, relay).catch(() => undefined)
     this.#give({ kind: 'reply', from: node, call, tally })
   }

@@ -150,7 +150,9 @@ describe('waypost dev dist', () => {
   })
 
   it('waypost deploy: refuses a missing folder, the whole project, and an invalid setting', async () => {
-    await expect(app.run('waypost', 'deploy', 'build')).rejects.toThrow('"build" is not a folder, or is empty')
+    await expect(app.run('waypost', 'deploy', 'build')).rejects.toThrow(
+      '"build" is not a folder, or is empty',
+    )
     await expect(app.run('waypost', 'deploy', '.')).rejects.toThrow('holds the whole project')
     app.write('wrangler.toml', '[vars]\nROOM_REGION = "europe"\n')
     await expect(app.run('waypost', 'deploy', 'dist', '--dry-run')).rejects.toThrow(

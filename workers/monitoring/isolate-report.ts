@@ -17,7 +17,7 @@ import { logFailure } from '../core/metrics/log.ts'
 import { failedRouteOf } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
-import { sleep } from '../core/time-limit.ts'
+import { sleep } from '../core/sleep.ts'
 
 /** Cloudflare ends `waitUntil` 30 s after the response, which leaves 10 s for the call. A short reporting period shortens this wait. */
 export const FLUSH_AFTER_MS = 20_000

@@ -8,7 +8,7 @@ import { counted, PARALLEL, say, secondsSince, showProgress } from './progress.t
 
 export const STORAGE = 'v1/backup/storage'
 const USAGE = 'backup https://my-app.example/edge backup.gz'
-/** An object that changes between two of its pages is read again, up to this many times in all. */
+/** An object that changes while it is being read is read again, up to this many times in total. */
 const READS_MAX = 3
 
 export interface BackupCounts {

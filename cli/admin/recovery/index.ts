@@ -1,4 +1,4 @@
-// The commands of the feature `recovery`.
+// Dispatches the `backup`, `restore` and `drill` commands.
 
 import { backup } from './backup.ts'
 import { drill } from './drill.ts'

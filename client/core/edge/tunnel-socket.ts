@@ -1,8 +1,12 @@
 // A socket over HTTP, for networks that block WebSockets. Events come down in one long answer, and go up
 // in requests. Only one request is under way at a time, so the order stays.
 
-import { decodeEvent, encodeEvent, LineSplitter } from '../../../protocol/core/edge/tunnel/events.ts'
-import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
+import {
+  decodeEvent,
+  encodeEvent,
+  LineSplitter,
+  TUNNEL_POST_LENGTH_MAX,
+} from '../../../protocol/core/edge/tunnel/events.ts'
 import { watchPageHide } from '../base/page-events.ts'
 import type { EdgeAddress } from './edge-info.ts'
 

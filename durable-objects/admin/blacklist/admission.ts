@@ -32,7 +32,7 @@ export class BlacklistAdmission implements PeerAdmission {
   #enforced: string | undefined
   /** Messages since this object last fetched the list. */
   #messages = 0
-  /** Set while this object's own fetch is under way, and after it has failed. */
+  /** No fetch starts before this time. It is set while a fetch is in progress, and stays set if the fetch fails. */
   #pausedUntilMs = 0
 
   constructor(object: ConnectedObject) {

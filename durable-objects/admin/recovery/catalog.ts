@@ -75,7 +75,7 @@ export class CatalogEntry implements StorageListener {
   }
 }
 
-/** Sorts after the first character of each name. */
+/** Sorts after any character that a name can start with. */
 const LAST_CHARACTER = '\u{10ffff}'
 
 export class BackupCatalog implements CatalogService {
@@ -98,7 +98,7 @@ export class BackupCatalog implements CatalogService {
     const db = this.#tables.read()
     if (db === undefined) return []
     const { name, binding, deletedAtMs } = objects
-    // '0' is the character after '/'.
+    // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
     const [first, end] = network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
     const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
     if (after === undefined)

@@ -57,7 +57,7 @@ const ENTRY_POINTS = [
   'getConnections',
 ]
 
-/** partyserver accepts these sockets, and owns their tags and attachments. What the Worker knew about a client is in its URL. */
+/** partyserver accepts these sockets and owns their tags and attachments, so the Worker passes the client's details in the URL instead. */
 class PartySockets extends CompatSockets<never> {
   readonly #party: Party
   readonly #removed = new WeakSet<WebSocket>()

@@ -38,7 +38,7 @@ import {
 
 interface Reservation {
   readonly owner: string
-  /** Absent while the owner is connected. */
+  /** When the reservation expires. It is absent while the owner is connected. */
   readonly untilMs?: number
 }
 
@@ -116,7 +116,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   /** Signals for absent peers of this shard, oldest first, with the time until which each is kept. */
   readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
-  /** The replies to our clients' offers that wait in some shard, oldest first, with the time at which each is due. */
+  /** An EXPIRE reply for each offer from our clients that is still queued in some shard, oldest first, with the time at which it is due. */
   readonly #expiries = new Map<PeerjsSignal, number>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
@@ -195,7 +195,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     else this.#reservations.release(id)
   }
 
-  /** Forgets the waiting signals that are too old, and the others for which `take` returns true. */
+  /** Removes the queued signals that have expired, and any others for which `take` returns true. */
   #takeWaiting(take: (signal: PeerjsSignal) => boolean): void {
     const nowMs = Date.now()
     for (const [signal, untilMs] of this.#waiting) {

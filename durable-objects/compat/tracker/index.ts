@@ -32,7 +32,7 @@ interface Bindings extends SocketSettings {
 }
 
 interface Saved {
-  /** The number of this object, a space, and a random part. */
+  /** This shard's index, a space, and a random suffix. */
   readonly id: SocketId
   readonly joined: Memberships
 }
@@ -151,5 +151,5 @@ export class Tracker extends SocketObject<Bindings> {
   }
 }
 
-/** A client announces again after its interval, which replaces a lost frame. */
+/** A lost frame can be ignored, because the client announces again after its interval. */
 function ignoreLoss(): void {}

@@ -9,17 +9,72 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../../protocol/compat/y-websocket/frames.ts'
-import { Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
-import { KIB, MIB } from '../../../protocol/core/base/units.ts'
+import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
+import { DAY_MS, KIB, MIB } from '../../../protocol/core/base/units.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
+import { KEPT_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
-import { Expiry, type ExpirySettings } from './expiry.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
+
+// Decides when a document of an open edge is deleted, so that the documents of strangers do not pile up.
+
+interface ExpirySettings {
+  readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
+}
+
+/** The time of the last use, written once a day. A document without this key never expires. */
+const USED_AT = 'used-at'
+
+class Expiry {
+  readonly #storage: DurableObjectStorage
+  readonly #settings: ExpirySettings
+
+  constructor(storage: DurableObjectStorage, settings: ExpirySettings) {
+    this.#storage = storage
+    this.#settings = settings
+  }
+
+  /** Returns for how many days the storage budget should count data that is written now. */
+  keptDays(expires: boolean): number {
+    return (expires && this.#idleDays) || KEPT_DAYS_MAX
+  }
+
+  get #idleDays(): number {
+    return IDLE_DAYS.read('Y_WEBSOCKET_IDLE_DAYS', this.#settings.Y_WEBSOCKET_IDLE_DAYS)
+  }
+
+  start(): void {
+    if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) this.#recordUse()
+  }
+
+  cancel(): void {
+    this.#storage.kv.delete(USED_AT)
+  }
+
+  /** Call this when the alarm fires. The setting is read each time, so raising it also protects documents that are already stored. */
+  hasExpired(hasClients: boolean): boolean {
+    const usedAtMs = this.#storage.kv.get<number>(USED_AT)
+    const days = this.#idleDays
+    if (usedAtMs === undefined || days === 0) return false
+    // The last client may have left up to a day after the recorded use.
+    const dueAtMs = usedAtMs + (days + 1) * DAY_MS
+    if (hasClients) this.#recordUse()
+    else if (dueAtMs > Date.now()) void this.#storage.setAlarm(dueAtMs)
+    else return true
+    return false
+  }
+
+  /** Records a use, and sets an alarm for tomorrow to check whether a client is still connected. */
+  #recordUse(): void {
+    this.#storage.kv.put(USED_AT, Date.now())
+    void this.#storage.setAlarm(Date.now() + DAY_MS)
+  }
+}
 
 /** A room writes at most once in this time for each socket. An update after a pause is written at once, and later ones wait. */
 const WRITE_INTERVAL_MS = 200
@@ -37,7 +92,10 @@ interface Waiting {
   readonly payer: Payer
   readonly expires: boolean
   readonly updates: Uint8Array[]
-  /** A gap in a difference means that the client lacks those edits too, so only a live update makes the room ask for more. */
+  /**
+   * True if one of the updates is a live edit. Only then does a gap make the room request the missing edits, because a gap in a sync reply
+   * means that the client lacks those edits too.
+   */
   hasLiveUpdate: boolean
 }
 
@@ -50,7 +108,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   readonly #budget = new Budget(this.env, Date.now)
   readonly #waiting = new Map<WebSocket, Waiting>()
   #waitingBytes = 0
-  /** Runs for `WRITE_INTERVAL_MS` after each write. */
+  /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
   #pause: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
   protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
@@ -124,7 +182,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     clearTimeout(this.#pause)
     this.#pause = null
     if (this.#waiting.size === 0) return
-    // While a payment is awaited, the document holds a change that is not stored, which no other event may see.
+    // While we wait for the budget, the document holds a change that is not yet stored, so other events must be blocked.
     void this.ctx.blockConcurrencyWhile(async () => {
       for (const [socket, waiting] of this.#waiting)
         await this.#write(socket, waiting).catch((error) => {

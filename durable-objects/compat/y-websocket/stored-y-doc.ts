@@ -26,7 +26,10 @@ class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
   updates = 0
-  /** The last row, unless it is the first update. That one may be a snapshot, which is weighed differently. */
+  /**
+   * The last row, which new changes can be merged into. The first update is excluded, because it may be a snapshot, which is weighed
+   * differently.
+   */
   #last: { readonly id: number; readonly update: Uint8Array } | undefined
 
   /** Calls `onUpdate` with each stored update, the oldest first. */
@@ -95,7 +98,7 @@ class UpdateLog {
 }
 
 interface Applied {
-  /** The part of the updates that was new. */
+  /** The part of the updates that the document did not have yet. */
   readonly change: Uint8Array | undefined
   /** True if part of an update was dropped because it builds on edits that the document lacks. */
   readonly hasGap: boolean

@@ -15,7 +15,7 @@ export const LISTING_UNTIL_MS_MAX = 8_640_000_000_000_000
 export const COPY_FRESH_MS = 30_000
 /** Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore costs at most 12 requests an hour. */
 export const COPY_QUIET_MS = 300_000
-/** An object counts as busy after this many messages. Cloudflare bills them as five requests, and the check adds one. */
+/** An object counts as busy after this many messages. Cloudflare bills them as five requests, so refreshing the list adds only a fifth. */
 export const MESSAGES_PER_CHECK = 100
 /** The backoff after a fetch of the list that failed or has not been answered yet. */
 export const FETCH_PAUSE_MS = 10_000

@@ -81,7 +81,7 @@ export type Ban = Pick<Listing, 'id' | 'untilMs'>
 
 /** The list that Workers and objects copy. */
 export interface ListedPeers {
-  /** Changes with every change of the list. */
+  /** A random id that changes whenever the list does. */
   readonly version: string
   readonly peers: readonly Ban[]
 }
@@ -90,7 +90,7 @@ export interface ListedPeers {
 export interface BlacklistService {
   /** Returns undefined if nothing has changed since this version. */
   listedSince(version: string | undefined): ListedPeers | undefined
-  /** Counts the offences, and then answers like `listedSince`. */
+  /** Records the offences, and then returns the same result as `listedSince`. */
   offended(report: OffenceReport, version?: string): ListedPeers | undefined
   listing(peer: Uint8Array): Listing | undefined
   listings(): readonly Listing[]

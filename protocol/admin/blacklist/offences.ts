@@ -1,6 +1,7 @@
 // Defines the offences and counts them per peer. Only messages that a peer sent with its own pass or over its own socket count, so no peer
 // can be blamed for another's actions.
 
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
 
@@ -60,7 +61,7 @@ export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCou
 
 /** Accumulates each peer's offences until they are worth reporting, so that a single mistake is never reported. */
 export class OffenceCounter {
-  readonly #peers = new Map<PeerId, OffenceCounts>()
+  readonly #peers = new BoundedMap<PeerId, OffenceCounts>(OFFENDERS_COUNTED_MAX)
 
   count(peer: Uint8Array, offence: Offence): OffenceReport | undefined {
     const id = peerIdText(peer)
@@ -68,8 +69,6 @@ export class OffenceCounter {
     this.#peers.delete(id)
     if (weightOf(counts) >= OFFENCE_REPORTED_AT) return { peer, counts }
     this.#peers.set(id, counts)
-    for (const first of this.#peers.keys())
-      if (this.#peers.size > OFFENDERS_COUNTED_MAX) this.#peers.delete(first)
     return undefined
   }
 }

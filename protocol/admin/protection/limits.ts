@@ -7,7 +7,7 @@ import { parseAddressList } from './address-list.ts'
 export const PATTERNS_MAX = 64
 export const ATTACK_BLOCK_MS = 600_000
 
-/** An isolate adds up a network's connections at most this often. */
+/** How often an isolate refreshes its count of a network's connections. */
 export const SUM_EVERY_MS = 10_000
 
 export const PROTECTION_SETTINGS = {

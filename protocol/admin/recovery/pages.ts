@@ -41,7 +41,7 @@ export interface StoredObject {
   readonly name: string
 }
 
-/** Returns the name under which `BACKED_UP` and `restore --only` know an object's kind. */
+/** Returns the name of an object's store, as used in `BACKED_UP` and by `restore --only`. */
 export function storeOf({ binding, name }: StoredObject): string {
   return binding === 'BOOKKEEPERS' ? parseBookkeeperName(name).service : binding
 }
@@ -85,7 +85,7 @@ export interface PageWrite {
 export type RecoveryRequest =
   | { readonly kind: 'read'; readonly cursor: string | undefined }
   | ({ readonly kind: 'write' } & PageWrite)
-  /** Stores the id of a restore. A rewind has worked if it is gone afterwards. */
+  /** Stores a marker. If the marker is gone after a rewind, the rewind worked. */
   | { readonly kind: 'mark'; readonly restore: string }
   | { readonly kind: 'rewind'; readonly toMs: number }
   | { readonly kind: 'erase' }

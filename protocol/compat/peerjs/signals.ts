@@ -12,7 +12,7 @@ export const PEERJS_ID_LENGTH_MAX = 128
 export const PEERJS_RESERVED_MS = 60_000
 /** An offer to an absent peer expires at the first heartbeat after this time. Clients send one every 5 s, and PeerServer waits 5 s. */
 export const PEERJS_WAIT_MS = 4_000
-/** A signal that nobody has withdrawn is forgotten after this time, which is also when an idle object loses its memory. */
+/** A queued signal is dropped after this time, which is also when an idle object hibernates and loses its memory. */
 export const PEERJS_HELD_MS = 10_000
 /** The maximum total length of the queued signals in one shard. Further signals expire immediately. */
 export const PEERJS_WAITING_LENGTH_MAX = 4 * MIB

@@ -42,10 +42,13 @@ export type TrackerRequest =
   | { readonly kind: 'scrape'; readonly hashes: readonly string[] }
   | { readonly kind: 'failure'; readonly reply: string }
 
-/** Info hashes and ids have twenty bytes, with one character for each. */
+/** Info hashes and peer ids are 20 bytes long, encoded as one character per byte. */
 const isId = (value: unknown): value is string => typeof value === 'string' && value.length === 20
 
-/** Updates `joined`, where an unchanged membership stays the same object. Returns undefined for a frame that is ignored. */
+/**
+ * Turns a frame into a request, or returns undefined if it should be ignored. Updates `joined`, but keeps a membership's identity if it has
+ * not changed, so that callers can skip saving it.
+ */
 export function readTrackerRequest(
   fields: JsonFields,
   joined: Memberships,

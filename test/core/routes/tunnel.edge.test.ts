@@ -5,13 +5,11 @@ import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
-  type TunnelEvent,
-} from '../../../protocol/core/edge/tunnel/events.ts'
-import {
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_POST_LENGTH_MAX,
   TUNNELS_HELD_MAX,
-} from '../../../protocol/core/edge/tunnel/limits.ts'
+  type TunnelEvent,
+} from '../../../protocol/core/edge/tunnel/events.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'

@@ -43,7 +43,10 @@ export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefus
   ]
 }
 
-/** Waypost's own sockets and their leases are checked by their object, and a pass is checked wherever it is used. */
+/**
+ * Returns true if the Worker can skip fetching the list. Waypost sockets and their leases are checked by their Durable Object, and a new
+ * pass is checked wherever it is used.
+ */
 function isCheckedByObject(c: EdgeContext): boolean {
   const path = routePath(c, -1)
   return isUpgrade(c.req.raw)

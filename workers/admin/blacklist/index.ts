@@ -140,5 +140,5 @@ async function unlistPeer(c: EdgeContext): Promise<Response> {
     : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
 }
 
-// For features that show the blacklist.
+// Exported for features that display the blacklist.
 export { blacklistOf } from './admission.ts'

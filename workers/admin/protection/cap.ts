@@ -1,11 +1,12 @@
 // Caps the number of connections in a network. A full network issues no new passes, but peers that already have one can still connect.
 
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { type HttpRefusal, Misconfigured } from '../../core/refusal.ts'
-import { within } from '../../core/time-limit.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
 import { protectionSettings } from './settings.ts'
 
@@ -26,7 +27,7 @@ interface Sum {
 }
 
 /** Cached connection counts by network, oldest first. Shared by all requests of this isolate. */
-const sums = new Map<string, Sum>()
+const sums = new BoundedMap<string, Sum>(SUMS_MAX)
 const overCap = new WeakSet<Request>()
 
 export const wasOverCap = (request: Request) => overCap.has(request)
@@ -50,12 +51,10 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
   const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
   if (usable !== undefined && Date.now() - usable.askedAtMs < SUM_EVERY_MS) return usable.connections
   if (usable !== undefined) usable.askedAtMs = Date.now()
-  const count = () => metricsService(c.env).connections(network)
-  const connections = (await within(SUM_TIMEOUT_MS, count).catch(logFailure('counting connections')))?.value
+  const count = async () => metricsService(c.env).connections(network)
+  const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(logFailure('counting connections'))
   if (connections === undefined) return usable?.connections
-  sums.delete(network)
   sums.set(network, { connections, atMs: Date.now(), askedAtMs: Date.now() })
-  for (const oldest of sums.keys()) if (sums.size > SUMS_MAX) sums.delete(oldest)
   if (connections >= cap * CAP_ALERT_SHARE) {
     const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
     raiseAlert(

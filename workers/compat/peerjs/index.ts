@@ -1,4 +1,4 @@
-// The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md shows their use.
+// The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md explains how to use them.
 
 import {
   isPeerjsId,
@@ -74,7 +74,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
       'bad-request',
       `expected a token, and an id of up to ${PEERJS_ID_LENGTH_MAX} characters`,
     )
-  // A user keeps its id with a new token.
+  // On a closed edge the id belongs to the user, so it survives a change of token.
   const userId = c.get('compat').access?.userId
   const owner = utf8(userId === undefined ? `token ${token}` : `user ${userId}`)
   const digest = await crypto.subtle.digest('SHA-256', new Uint8Array(owner))

@@ -1,4 +1,4 @@
-// The route of the WebTorrent tracker. docs/compat/tracker.md shows its use.
+// The route of the WebTorrent tracker. docs/compat/tracker.md explains how to use it.
 
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'

@@ -1,4 +1,4 @@
-// The signaling server for unmodified y-webrtc clients: docs/compat/y-webrtc.md.
+// The signaling route for unmodified y-webrtc clients. See docs/compat/y-webrtc.md.
 
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import { type CompatObjects, passSocket } from '../../core/routes/socket.ts'
@@ -19,7 +19,7 @@ export const yWebrtc: EdgeFeature = {
       query: { network: networkName, token: text() },
       answers: { 101: { description: 'The socket' } },
       errors: { 426: ['upgrade-required'] },
-      // The client reconnects without a delay if its socket was open for a moment.
+      // We refuse with an HTTP status, because the client reconnects without any backoff if its socket was open even briefly.
       socketRefusal: 'status',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },

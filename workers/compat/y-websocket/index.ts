@@ -1,4 +1,4 @@
-// Serves unmodified y-websocket clients: docs/compat/y-websocket.md.
+// The route for unmodified y-websocket clients. See docs/compat/y-websocket.md.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'

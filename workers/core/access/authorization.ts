@@ -53,11 +53,11 @@ export async function leaseFor(
   c.set('userId', access.userId)
   const validForMs = c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
-  // Strangers meet in hidden rooms. They learn the user's rights, so that they can enforce them, but not who the user is.
+  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce them, but not each other's user ids.
   return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, lifetimeMs, need.room)
 }
 
-/** For a closed edge. Resolves to the user's access if it covers the need, or to the reason for a refusal. */
+/** Authorizes a request on a closed edge. Resolves to the user's access if it covers `need`, and otherwise to the reason for refusing. */
 export async function allowedAccess(
   c: EdgeContext,
   peer: string,

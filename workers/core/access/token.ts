@@ -13,7 +13,7 @@ import type { Settings } from '../settings/settings.ts'
 
 /** How often the key set is refreshed, and therefore how long a removed key stays valid. */
 const REFRESH_MS = 60_000
-/** While downloads fail, the last keys are used up to this age. */
+/** While downloads keep failing, cached keys stay usable up to this age. */
 const AGE_MAX_MS = 3_600_000
 /** Both the timeout of a download and the minimum interval between two downloads. */
 const DOWNLOAD_MS = 5_000

@@ -1,6 +1,7 @@
 // Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a timeout, is counted, and becomes a span
 // if the request is traced. Handlers use the wrapped bindings exactly as they would use the real ones.
 
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
@@ -11,7 +12,6 @@ import {
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
-import { within } from '../time-limit.ts'
 import { breakersOf, type CallEnd, countCall, counters } from './counters.ts'
 import type { RequestMeter, Tracing } from './request-meter.ts'
 
@@ -76,7 +76,7 @@ interface CallTarget {
   readonly meter: RequestMeter
 }
 
-/** When an object worked on a call, by its own clock. */
+/** When an object started and finished handling a call, by its own clock. */
 interface ObjectTiming {
   readonly beganAtMs: number
   readonly endedAtMs: number
@@ -160,9 +160,9 @@ function recordCall(
     meter.within(tracing, { name: `${objectClass} answers ${method}`, ...timing, failed, attributes })
 }
 
-/** Rejects after `CALL_TIMEOUT_MS`. The object may still complete the call. */
-async function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
-  const answer = await within(CALL_TIMEOUT_MS, async () => invoke())
-  if (answer === undefined) throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
-  return answer.value
+/** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */
+function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
+  return withDeadline(Promise.resolve(invoke()), CALL_TIMEOUT_MS, () => {
+    throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
+  })
 }

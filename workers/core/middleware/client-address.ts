@@ -18,7 +18,7 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
   return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
 
-/** Returns the name under which objects count an address, or undefined if addresses are not limited. */
+/** Returns the opaque tag by which Durable Objects count an address's sockets, or undefined for local requests. */
 export async function addressTag(request: Request, env: Env): Promise<string | undefined> {
   const mac = await hashAddress(request, env, 'a socket')
   return mac && toBase64url(mac.subarray(0, TAG_BYTES))

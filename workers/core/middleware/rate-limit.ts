@@ -136,7 +136,7 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
     return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', { retryAfterMs: busyMs })
 
   const network = req.query('network') ?? DEFAULT_NETWORK
-  // The route refuses an invalid name.
+  // An invalid network name is refused later, by the route's validation.
   const networkMs = isNetworkName(network)
     ? waitMs(networks, network, settings(env).RATE_NETWORK_PER_SECOND, priority, Date.now())
     : 0

@@ -1,6 +1,7 @@
 // The health route. For anonymous callers it makes one cached call to the `budget` service, which shows that Durable Objects respond and
 // that no quota has run out. With the admin token it also probes one object of each class and reports budget usage.
 
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
@@ -8,7 +9,6 @@ import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
 import { anyOf, count, described, json, ms, object, oneOf, only, optional, text } from '../schema.ts'
-import { within } from '../time-limit.ts'
 
 /** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
 const PROBE_TIMEOUT_MS = 3_000
@@ -109,19 +109,19 @@ async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {
   return reason === undefined ? checked : { ...checked, status: 'quota', reason }
 }
 
-async function check<Value>(ask: () => Promise<Value>): Promise<Check<Value>> {
+async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
   const beganAtMs = Date.now()
-  const outcome = await within(PROBE_TIMEOUT_MS, ask).then(
-    (answer) =>
-      answer === undefined
-        ? ({ status: 'unavailable', reason: 'no answer in time' } as const)
-        : ({ status: 'ok', ...answer } as const),
-    (error) => {
-      const reason = quotaProblemOf(error)
-      return reason === undefined
-        ? ({ status: 'unavailable', reason: 'the object failed' } as const)
-        : ({ status: 'quota', reason } as const)
-    },
-  )
+  const outcome = await withDeadline(
+    Promise.resolve()
+      .then(call)
+      .then((value) => ({ status: 'ok', value }) as const),
+    PROBE_TIMEOUT_MS,
+    () => ({ status: 'unavailable', reason: 'no answer in time' }) as const,
+  ).catch((error) => {
+    const reason = quotaProblemOf(error)
+    return reason === undefined
+      ? ({ status: 'unavailable', reason: 'the object failed' } as const)
+      : ({ status: 'quota', reason } as const)
+  })
   return { ...outcome, latencyMs: Date.now() - beganAtMs }
 }

@@ -33,7 +33,7 @@ import {
 } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
 
-/** Passes whose requests an isolate counts, 64 bytes each. Above: the oldest is forgotten. */
+/** How many peers' rate limits an isolate tracks. */
 const TURN_BUCKETS_MAX = 10_000
 /** How many of a deployment's TURN servers a connection begins with: the nearest, and a spare. */
 const TURN_SERVERS_MAX = 2

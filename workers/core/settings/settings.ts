@@ -48,9 +48,12 @@ import {
   TURN_API_BASE,
 } from './parsers.ts'
 
-/** One hour, as for a pass, so a banned peer loses them as soon. A relayed connection restarts ICE once an hour. */
+/**
+ * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed connection restarts ICE once per
+ * lifetime.
+ */
 const TURN_LIFETIME_MS = 3_600_000
-/** Shorter lifetimes would end before a connection is made. */
+/** Credentials with a shorter lifetime could expire before a connection is established. */
 const TURN_LIFETIME_MIN_MS = 5_000
 /** The longest lifetime that Cloudflare allows. */
 const TURN_LIFETIME_MAX_MS = 172_800_000

@@ -6,12 +6,13 @@ import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
+  TUNNEL_EVENT_LENGTH_MAX,
+  TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { TUNNEL_EVENT_LENGTH_MAX, TUNNELS_HELD_MAX } from '../../../protocol/core/edge/tunnel/limits.ts'
 import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 
-/** An idle tunnel writes this often, because workerd notices a closed client only when a write fails. */
+/** How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a write fails. */
 const TUNNEL_HEARTBEAT_MS = 3_000
 
 const NORMAL = 1000

@@ -4,6 +4,7 @@
 // Once an object's own breaker has opened, its failures stop counting against the class, so one bad object cannot block calls to the
 // others. The class breaker opens only when many objects fail at once.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
   BREAKER,
@@ -35,14 +36,13 @@ export type ObjectVerdict =
 
 export class BreakerTable {
   readonly #random: Random | undefined
-  readonly #objectsMax: number
   readonly #classBreaker: CircuitBreaker
   /** The breakers of objects that failed recently, oldest first. */
-  readonly #objects = new Map<string, CircuitBreaker>()
+  readonly #objects: BoundedMap<string, CircuitBreaker>
 
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
-    this.#objectsMax = objectsMax
+    this.#objects = new BoundedMap(objectsMax)
     this.#classBreaker = new CircuitBreaker(CLASS_CONFIG, random)
   }
 
@@ -88,10 +88,6 @@ export class BreakerTable {
   }
 
   #addBreaker(name: string): CircuitBreaker {
-    if (this.#objects.size >= this.#objectsMax) {
-      const [longest] = this.#objects.keys()
-      if (longest !== undefined) this.#objects.delete(longest)
-    }
     const breaker = new CircuitBreaker(BREAKER, this.#random)
     this.#objects.set(name, breaker)
     return breaker

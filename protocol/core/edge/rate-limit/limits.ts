@@ -34,7 +34,7 @@ export const RATE_BUCKETS_MAX = 16_384
 export const REQUEST_REFUSALS_BURST = 500
 
 /** The most extra proof-of-work bits that a busy address is asked for, which is 16 times the work. */
-export const EXTRA_WORK_BITS_MAX = 4
+const EXTRA_WORK_BITS_MAX = 4
 
 /** The default limit on request bodies, large enough for a mailbox message. Larger bodies are refused without being read. */
 export const REQUEST_BYTES_MAX = 257 * KIB

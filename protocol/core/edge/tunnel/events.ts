@@ -1,9 +1,22 @@
 // The format of a tunnel: each event of the socket is one line of JSON, in both directions.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
+import { KIB, MIB } from '../../base/units.ts'
+
+// Limits of tunnels, which carry a socket over HTTP.
+
+/** The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes the tunnel. */
+export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
+/** The maximum length of one request from the client. Longer text continues in the next request. */
+export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
+/**
+ * The most that all of an isolate's tunnels may buffer, which is a quarter of its memory. Beyond that, the tunnel that has been behind the
+ * longest is closed.
+ */
+export const TUNNELS_HELD_MAX = 16 * MIB
 
 export type TunnelEvent =
-  /** The first event of the edge. The client shows the key with each request. */
+  /** The first event that the edge sends. The client includes this key in every request. */
   | { readonly key: string }
   | { readonly message: string | Uint8Array }
   | { readonly code: number; readonly reason: string }
@@ -35,7 +48,7 @@ function fieldsOf(line: string): Readonly<Record<string, unknown>> {
 export class LineSplitter {
   #rest = ''
 
-  /** Characters of the line that is not complete yet. */
+  /** The length of the incomplete line that is currently buffered. */
   get held(): number {
     return this.#rest.length
   }
