@@ -1,7 +1,7 @@
 // A cache of values that are expensive to load, shared by all requests of an isolate, including those that arrive during the load.
 
 import { Unavailable } from './refusal.ts'
-import { sleep } from './time-limit.ts'
+import { sleep } from './sleep.ts'
 
 /** A request waits this long for a value that another request is loading, and checks at this interval. */
 const LOAD_MS_MAX = 10_000

@@ -106,7 +106,7 @@ it('a flood raises an alert even if every request has a different pattern', () =
       vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
       for (let sent = 0; sent < 400; sent++)
         await ask('/v1/turn', { from: `198.51.100.${sent % 50}`, headers: { 'User-Agent': `${sent}` } })
-      await expect.poll(alerts).toContain('A flood comes with many patterns')
+      await expect.poll(alerts).toContain('A flood with no common pattern')
     },
     { ATTACK_SENSITIVITY: 'high' },
   ))

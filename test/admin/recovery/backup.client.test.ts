@@ -85,7 +85,9 @@ it('restore refuses a damaged file and a wrong token, and says what is wrong', {
     code: 1,
     output: expect.stringContaining('Nothing was restored'),
   })
-  expect((await runCli(['backup', 'http://edge.example', file])).output).toContain('without encryption')
+  expect((await runCli(['backup', 'http://edge.example', file])).output).toContain(
+    'over an unencrypted connection',
+  )
   const before = readFileSync(file)
   expect((await runCli(['backup', edge.url, file], { ADMIN_TOKEN: 'wrong' })).output).toContain(
     'not the ADMIN_TOKEN',

@@ -90,5 +90,7 @@ it('backup routes need the admin token, and refuse other bindings and the erasin
     for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor'])
       expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(400)
     expect((await asAdmin('GET', path('n/source', '&cursor=nonsense'))).status).toBe(400)
-    expect((await asAdmin('DELETE', path('n/source'))).body.error.message).toMatch(/only objects of a drill/)
+    expect((await asAdmin('DELETE', path('n/source'))).body.error.message).toMatch(
+      /only objects in the network of a drill/,
+    )
   }))

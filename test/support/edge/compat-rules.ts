@@ -58,7 +58,7 @@ function testRefusals(route: CompatRoute): void {
   it(`${name}: refuses a page whose origin is not in ORIGINS`, () =>
     deployedWith({ ORIGINS: 'https://app.example' }, async () => {
       const client = await open(route, undefined, { Origin: 'https://other.example' })
-      expect(await client.closed).toContain('other origins')
+      expect(await client.closed).toContain('ORIGINS')
     }))
 
   it(`${name}: limits the new sockets of an address, and /metrics counts them`, () =>
