@@ -13,7 +13,10 @@ interface Opened {
   close(): unknown
 }
 
-/** The other libraries store nothing on the device, so they keep this while the page is open. */
+/**
+ * The other libraries store nothing on the device, so for them this document lasts as long as the page is
+ * open.
+ */
 const kept = new Y.Doc()
 let waypost: Promise<import('../../client/index.ts').Waypost> | undefined
 
@@ -51,7 +54,7 @@ const LIBRARIES: Record<string, () => Promise<Opened>> = {
 const now = () => performance.timeOrigin + performance.now()
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** By length of the text: when the page first had that many characters. */
+/** When the page first showed a text of each length. */
 const shownAtMs = new Map<number, number>()
 const screen = document.body.appendChild(document.createElement('p'))
 let opened: Opened

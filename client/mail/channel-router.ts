@@ -1,7 +1,9 @@
-// Connects mail to the client's channels. The core passes every reliable message for a peer to this router, and shows it every such
-// message that arrives over a link, because the same message may also come through the mailbox.
+// Connects mail to the client's channels. The core passes every outgoing reliable message for a peer to this
+// router. It also passes every such message that arrives over a link, because the same message may arrive
+// through the mailbox too.
 //
-// The router is in place as soon as `connect()` resolves, while the rest of mail is still loading. So it also enforces `timeoutMs`.
+// The router is installed by the time `connect()` resolves, while the rest of mail is still loading, so it is
+// also the one that enforces `timeoutMs`.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -25,14 +27,14 @@ import {
 
 export interface OutgoingMessage {
   readonly to: PeerId
-  /** The message has one id on every way that it takes, so the peer receives it once. */
+  /** The id is the same on every path that the message takes, so the peer can drop duplicates. */
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly priority: Priority
-  /** Undefined: the default lifetime. */
+  /** Undefined for the default lifetime. */
   readonly ttlMs: number | undefined
   readonly signal: AbortSignal | undefined
-  /** Undefined if no link leads to the peer. */
+  /** Undefined if there is no link to the peer. */
   readonly link: MessageLink | undefined
 }
 
@@ -44,17 +46,18 @@ export interface ReceivedMessage {
 }
 
 /** The part of mail that loads on demand. */
-export interface AwayHandler {
+export interface MailHandler {
   /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
   readonly inherited: number
   /** Called for every message, because any link may fail. Resolves when the peer, or its mailbox, has the message. */
   send(message: OutgoingMessage): Promise<Receipt>
   /**
-   * Returns false if the message has been received before. Called for messages that a link brought. A new message whose id begins with
-   * an odd byte is passed on to the other tabs of the identity. `handled` settles like the result of `MessageOutlet.deliver`.
+   * Checks a message that arrived over a link, and returns false if it is a duplicate. A new message whose id
+   * begins with an odd byte is forwarded to the identity's other tabs. `handled` settles like the result of
+   * `MessageOutlet.deliver`.
    */
   isNew(from: PeerId, id: Uint8Array, data: Uint8Array, via: Via, handled: Promise<boolean>): Promise<boolean>
-  /** The peer has left, and its link delivers nothing for now. */
+  /** Called when a peer has left, so its link can no longer deliver messages. */
   peerLeft(peer: PeerId): void
 }
 
@@ -79,13 +82,16 @@ export function routerOf(host: FeatureHost): ChannelRouter {
 }
 
 class ChannelRouter implements MessageRouter {
-  /** Why mail did not open the last time that it was tried. */
+  /** Why the last attempt to open mail failed. */
   problem: unknown
   readonly #host: FeatureHost
-  #mail: AwayHandler | undefined
-  /** By message id, the channel of each message that went to a mailbox. Receipts for messages of an earlier page go to all channels. */
+  #mail: MailHandler | undefined
+  /**
+   * The channel of each mailed message, by message id. Receipts for messages from an earlier run go to all
+   * channels.
+   */
   readonly #channels = new Map<string, string>()
-  /** Number of messages whose `send()` has timed out, and that are still on their way. */
+  /** The number of messages that are still being sent after their `send()` timed out. */
   #overdue = 0
   /** Keeps received messages in order while each is checked for being a duplicate. */
   #receiving: Promise<unknown> = Promise.resolve()
@@ -95,7 +101,7 @@ class ChannelRouter implements MessageRouter {
   }
 
   /** Mail calls this when it has loaded. */
-  attach(mail: AwayHandler): MessageOutlet {
+  attach(mail: MailHandler): MessageOutlet {
     this.#mail = mail
     const { channels } = this.#host
     return {
@@ -175,8 +181,9 @@ class ChannelRouter implements MessageRouter {
 }
 
 /**
- * Wraps a `Handling`. The promise resolves to true when a listener has handled the message, and to false if it is refused. A message that
- * only waits for a listener is finished without having been accepted, and that does not count.
+ * Wraps a `Handling` with a promise that resolves to true when a listener has handled the message, and to
+ * false if it is refused. A message that is finished while it is only queued for a listener does not count as
+ * handled.
  */
 function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
   const { promise, resolve } = Promise.withResolvers<boolean>()

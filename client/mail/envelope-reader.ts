@@ -17,7 +17,7 @@ import {
   MAIL_PARTIALS_OF_PEER_MAX,
   MAIL_PARTS_MAX,
 } from '../../protocol/mail/limits.ts'
-import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
+import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { MessageOutlet } from './channel-router.ts'
 import { deviceAddress } from './devices.ts'

@@ -7,11 +7,19 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
-import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
-import { type Alarm, type EdgeAccess, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
+import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import { MailboxClient } from '../../protocol/mail/mailbox-client.ts'
+import {
+  type Alarm,
+  type EdgeAccess,
+  type FeatureHost,
+  type FeatureSocket,
+  nowMs,
+  setAlarm,
+} from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
-import { MailboxConnection } from './mailbox-connection.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
 
@@ -47,10 +55,16 @@ export function serversOf(
   return { apis: working.map(apiOf), areAll: named.every((edge) => working.includes(edge)) }
 }
 
+interface MailboxConnection {
+  readonly socket: FeatureSocket
+  readonly client: MailboxClient
+}
+
 interface Mailbox {
   readonly edge: EdgeAccess
   readonly api: MailboxApi
-  readonly connection: MailboxConnection
+  /** Set once the mailboxes have been started. */
+  connection?: MailboxConnection
   readonly prekeys: PrekeyPublisher
   /** Why the mailbox is disconnected, or why its prekeys are not published. */
   problem?: unknown
@@ -98,11 +112,7 @@ export class Mailboxes {
     this.#addMissing()
     this.#isStarted = true
     this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
-    for (const { connection } of this.#mailboxes.values()) connection.dispatch({ kind: 'start' })
-  }
-
-  networkChanged(): void {
-    for (const { connection } of this.#mailboxes.values()) connection.dispatch({ kind: 'networkChanged' })
+    for (const mailbox of this.#mailboxes.values()) this.#connect(mailbox)
   }
 
   /** Aborts requests to the other edges, so that they are retried at the current one. */
@@ -110,14 +120,14 @@ export class Mailboxes {
     if (this.#isClosed) return
     for (const mailbox of this.#mailboxes.values()) if (mailbox !== this.#current) mailbox.api.abort()
     this.#addMissing()
-    this.networkChanged()
+    for (const { connection } of this.#mailboxes.values()) connection?.socket.networkChanged()
   }
 
   /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them. */
   delete(ids: readonly Uint8Array[]): void {
     for (const { connection } of this.#mailboxes.values()) {
-      const own = ids.filter((id) => connection.holds(id))
-      if (own.length > 0) connection.dispatch({ kind: 'ack', ids: own })
+      connection?.client.ack(ids.filter((id) => connection.client.envelopes.holds(id)))
+      connection?.client.flush()
     }
   }
 
@@ -126,7 +136,7 @@ export class Mailboxes {
     clearInterval(this.#refreshTimer)
     for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
       nextPublication?.cancel()
-      connection.dispatch({ kind: 'close' })
+      connection?.socket.close()
       api.close()
     }
   }
@@ -163,7 +173,7 @@ export class Mailboxes {
     const mailbox: Mailbox = {
       edge,
       api,
-      connection: this.#connect(edge),
+
       prekeys: new PrekeyPublisher(this.#mailState, api, published),
       isConnected: false,
       isOpen: false,
@@ -171,7 +181,7 @@ export class Mailboxes {
     }
     this.#mailboxes.set(edge, mailbox)
     if (this.#isClosed) api.close()
-    else if (this.#isStarted) mailbox.connection.dispatch({ kind: 'start' })
+    else if (this.#isStarted) this.#connect(mailbox)
     return mailbox
   }
 
@@ -186,24 +196,29 @@ export class Mailboxes {
     }
   }
 
-  #connect(edge: EdgeAccess): MailboxConnection {
-    const mailbox = () => this.#at(edge)
-    const device = peerIdText(this.#mailState.device)
-    return new MailboxConnection(`v1/mailboxes/${this.#host.self.id}?device=${device}`, edge, {
+  #connect(mailbox: Mailbox): void {
+    const socket: FeatureSocket = mailbox.edge.createSocket({
+      path: `v1/mailboxes/${this.#host.self.id}?device=${peerIdText(this.#mailState.device)}`,
+      subprotocols: (pass) => mailSubprotocols(client.connecting(), pass),
+      received: (bytes) => client.receive(bytes),
+      passWanted: () => client.requestPass(),
+      lost: () => markLost(mailbox, undefined, socket.cause),
+      ended: (_, reason) => {
+        const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
+        markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
+      },
+    })
+    const client = new MailboxClient(socket, {
       ready: (_stored, prekeysLeft) => {
-        if (mailbox() === this.#current) this.#listener.opened()
-        void this.#publish(mailbox(), prekeysLeft)
+        if (mailbox === this.#current) this.#listener.opened()
+        void this.#publish(mailbox, prekeysLeft)
       },
       received: (envelopes) => this.#listener.received(envelopes),
-      prekeysLeft: (left) => void this.#publish(mailbox(), left),
-      interrupted: (cause) => markLost(mailbox(), undefined, cause),
-      ended: (reason, cause) => {
-        if (reason === 'closed') return
-        const problem = cause ?? `the connection to the mailbox ended: ${reason}`
-        markLost(mailbox(), reason === 'superseded' ? 'superseded' : 'failed', problem)
-      },
+      prekeysLeft: (left) => void this.#publish(mailbox, left),
       dropped: (reason) => this.#host.dropped(reason),
     })
+    mailbox.connection = { socket, client }
+    socket.start()
   }
 
   /**

@@ -1,5 +1,5 @@
-// Members confirm a checkpoint by computing it again. So a log must give the same bytes in every
-// browser, and with every supported version of yjs.
+// Members confirm a checkpoint by recomputing it, so a log must produce the same bytes in every browser and
+// with every supported version of Yjs.
 
 import { runInThisContext } from 'node:vm'
 import { TestBrowser } from '../support/browser.ts'
@@ -40,7 +40,7 @@ export const checkpointBytes: LongRun = {
           counts.checkpoints++
           expected ??= hash
           if (hash !== expected)
-            faults.push(`seed ${history}: ${name} with the ${version} yjs makes other bytes`)
+            faults.push(`seed ${history}: ${name} with the ${version} Yjs produces different bytes`)
         }
       }
     }

@@ -1,4 +1,4 @@
-// What opening a document costs, in the production-like mode. There, each request may meet a new isolate.
+// The cost of opening a document in the production-like mode, where each request may hit a new isolate.
 
 import { expect, it } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'

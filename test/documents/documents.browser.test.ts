@@ -44,7 +44,7 @@ const usersOf = (page: Page) =>
 const hasDirectLink = (page: Page) =>
   page.evaluate("waypost.status().report.links.some(({ via }) => via === 'direct')")
 
-it('document in Chromium: tabs and linked members sync while the edge is away, and edits survive a reload', async () => {
+it('tabs and linked members sync in Chromium while the edge is down, and edits survive a reload', async () => {
   const ada = await openIn(await browser.page())
   const bob = await openIn(await browser.page(), await ada.evaluate("notes.members.invite('write')"))
   for (const page of [ada, bob]) await expect.poll(() => hasDirectLink(page), SOON).toBe(true)

@@ -50,7 +50,7 @@ const users = ({ awareness }: SharedDocument) =>
 const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), { messages, token: await withAccess({}).token() })
 
-/** Each opening appends at once, so this makes entries without waiting five seconds for each. */
+/** Opening a document appends immediately, so this adds entries without waiting five seconds for each. */
 async function appendEntry(waypost: Waypost, link: string, content: string): Promise<void> {
   const document = await openDocument(waypost, link)
   await synced(document)
@@ -58,7 +58,7 @@ async function appendEntry(waypost: Waypost, link: string, content: string): Pro
   await document.close()
 }
 
-it('document: edits and awareness travel live and through the log, encrypted', async () => {
+it('edits and awareness are encrypted, both live and in the log', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   ada.awareness.setLocalStateField('user', 'secret Ada')
@@ -78,7 +78,7 @@ it('document: edits and awareness travel live and through the log, encrypted', a
   await expect.poll(() => users(bob)).toEqual([])
 })
 
-it('members: a link lets one identity join once, with its role', async () => {
+it('an invite URL lets one identity join once, with the invited role', async () => {
   const [owner, guest, late] = await Promise.all([client(), client('bob'), client()])
   const ada = await openDocument(owner, name, { initial: (doc) => body({ doc }).insert(0, 'plan') })
   const link = await ada.members.invite('read')
@@ -104,7 +104,7 @@ it('members: a link lets one identity join once, with its role', async () => {
   expect(await codeOf(ada.members.remove(owner.id))).toBe('not-allowed')
 })
 
-it('members: a removed member keeps its edits and gets no new ones, and a newcomer reads all history', async () => {
+it('a removed member keeps its edits and gets no new ones, and a newcomer reads all history', async () => {
   const [guest, other] = await Promise.all([client('bob'), client()])
   const ada = await open()
   const bob = await openDocument(guest, await ada.members.invite('write'))
@@ -124,7 +124,7 @@ it('members: a removed member keeps its edits and gets no new ones, and a newcom
 })
 
 // Covers slate-yjs#317 (doubled initial content) and hocuspocus#183 (edits before a reconnect).
-it('document: offline edits survive a reload, reach other tabs, and merge when the edge returns', {
+it('offline edits survive a reload, reach other tabs, and merge when the edge returns', {
   tags: ['slow'],
 }, async () => {
   const options = { password, initial: (doc: Y.Doc) => body({ doc }).insert(0, 'title') }
@@ -141,10 +141,10 @@ it('document: offline edits survive a reload, reach other tabs, and merge when t
   await shows(reloaded, 'Atitle')
   await edge.up()
   for (const each of [reloaded, bob]) await shows(each, 'Atitle B')
-  await expect(bob.members.invite('read')).rejects.toThrow('a document with a password has no members')
+  await expect(bob.members.invite('read')).rejects.toThrow('a password-protected document has no members')
 })
 
-it('document: a large edit survives a kill of the edge, and a member refills an edge that lost it', {
+it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', {
   tags: ['slow'],
 }, async () => {
   const ada = await open('ada')
@@ -165,7 +165,7 @@ it('document: a large edit survives a kill of the edge, and a member refills an 
   await shows(await openDocument(await client(), links[1]), long)
 })
 
-it('checkpoint: the edge deletes entries after two members have voted, and a newcomer loads it', async () => {
+it('the edge compacts the log after two members have voted, and a newcomer loads the checkpoint', async () => {
   const [owner, guest] = await Promise.all([client(), client()])
   const ada = await openDocument(owner, name)
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
@@ -184,7 +184,7 @@ it('checkpoint: the edge deletes entries after two members have voted, and a new
 })
 
 // The bug of classic-jazz#3320: edits of documents that are not opened again were never sent.
-it('catalogue: sends the edits of closed documents, and brings them to a restored identity', {
+it('background sync uploads the edits of closed documents, and downloads them for a restored identity', {
   tags: ['slow'],
 }, async () => {
   const first = await client('ada')
@@ -206,7 +206,7 @@ it('catalogue: sends the edits of closed documents, and brings them to a restore
   for (const { link } of listed) expect(text(await openDocument(phone, link))).toBe('offline')
 })
 
-it('device: a full device deletes closed documents that the edge has, and never unsent edits', async () => {
+it('a device that is out of space deletes fully synced closed documents, but never unsent edits', async () => {
   const waypost = await client('ada')
   const closed = await openDocument(waypost, 'closed')
   body(closed).insert(0, 'at the edge')
@@ -231,7 +231,7 @@ it('device: a full device deletes closed documents that the edge has, and never 
   expect(ada.saved).not.toBe('device')
 })
 
-it('document: a client with an older schema only reads', async () => {
+it('a client with an older schema becomes read-only', async () => {
   const ada = await open(undefined, { schema: 2 })
   const bob = await openDocument(await client(), await ada.members.invite('write'), { schema: 1 })
   body(ada).insert(0, 'new')
@@ -241,13 +241,13 @@ it('document: a client with an older schema only reads', async () => {
   expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
 })
 
-it('document: an edit above the quota stays on the device', async () => {
+it('an edit above the quota stays on the device', async () => {
   const ada = await open('ada')
   body(ada).insert(0, 'x'.repeat(DOCUMENT_BYTES_MAX))
   await expect.poll(() => [ada.problem, ada.saved]).toEqual(['over-quota', 'device'])
 })
 
-it('document log: closes sockets that send hostile frames, and gives strangers nothing', async () => {
+it('the log closes sockets that send malicious frames, and reveals nothing to strangers', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   await synced(ada)
@@ -263,7 +263,7 @@ it('document log: closes sockets that send hostile frames, and gives strangers n
   expect(stranger.received).toEqual([documentFrame('denied', 1, Uint8Array.of(0))])
 })
 
-it('closed edge: applies the rights of tokens, and closes sockets that do not renew their lease', {
+it('a closed edge enforces the rights in tokens, and closes sockets that do not renew their lease', {
   tags: ['slow'],
 }, async () => {
   const waypost = await client()

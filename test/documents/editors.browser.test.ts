@@ -1,4 +1,5 @@
-// Three devices type into CodeMirror and TipTap with real key events. Each has its own line to the edge.
+// Three devices type into CodeMirror and TipTap with real key events. Each has its own connection to the
+// edge.
 // @module-tag slow
 
 import type { Page } from 'playwright-core'
@@ -69,7 +70,7 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
   })
 }
 
-it('editors: three devices converge after offline edits and a reload, with cursors and without ghosts', async () => {
+it('three editors converge after offline edits and a reload, with live cursors and no stale ones', async () => {
   const edge = await LocalEdge.start()
   // Without WebRTC, a device whose line is down reaches no other device either.
   const browser = await TestBrowser.launch({ webrtcBlocked: true })

@@ -22,7 +22,7 @@ function conflicting(options?: FieldsOptions<number>) {
   return { ada, bob, sync }
 }
 
-it('fields: the newest concurrent write wins, and a later write wins even with a slow clock', () => {
+it('the newest concurrent write wins, and a later write wins even from a slow clock', () => {
   const { ada, sync } = conflicting()
   expect(sync()).toEqual([2, 2])
   vi.setSystemTime(0)
@@ -30,11 +30,11 @@ it('fields: the newest concurrent write wins, and a later write wins even with a
   expect(sync()).toEqual([3, 3])
 })
 
-it('fields: a resolver gets the versions in the same order on each device', () => {
+it('a resolver gets the versions in the same order on each device', () => {
   expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([21, 21])
 })
 
-it('fields: `ask` reports a conflict, also to a listener that comes later', async () => {
+it('`ask` reports a conflict, even to a listener that is added later', async () => {
   const { ada, bob, sync } = conflicting({ conflict: 'ask' })
   const [early, late] = [vi.fn(), vi.fn()]
   ada.on('conflict', early)
@@ -45,7 +45,7 @@ it('fields: `ask` reports a conflict, also to a listener that comes later', asyn
   for (const listener of [early, late]) expect(listener.mock.calls).toEqual([['a/b', [2, 1]]])
 })
 
-it('fields: a value arrives as it was set, and other values throw', () => {
+it('values keep their types, and unsupported values throw', () => {
   const [one, other] = [new Y.Doc(), new Y.Doc()]
   const value = new Map([[1, new Date(0)]])
   fields({ doc: one }, 'map').set('a', value)

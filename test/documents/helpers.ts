@@ -1,4 +1,4 @@
-// What the tests of documents with a real edge share.
+// Helpers for the document tests that use a real edge.
 
 import { expect } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'

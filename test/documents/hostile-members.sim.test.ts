@@ -1,4 +1,5 @@
-// Members with a modified client, who try to get through peers what the edge would refuse them, or to make others pay for their edits.
+// Members with a modified client try to get from peers what the edge would refuse them, or to make others pay
+// for their edits.
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
@@ -42,7 +43,7 @@ async function reopen(document: SimulatedDocument, device: SimulatedDevice): Pro
 }
 
 it.each(['stays open', 'is opened again'])(
-  'roster: a reader that signs two entries for one version cannot break a document that %s',
+  'a reader that signs two entries for one version cannot break a document that %s',
   async (how) => {
     const { document, edge, ada, eve } = await create('read')
     const { membership, log } = replicaOf(eve)
@@ -61,7 +62,7 @@ it.each(['stays open', 'is opened again'])(
   },
 )
 
-it("roster: an entry that only peers have does not make a connected member's edits stale", async () => {
+it("an entry that only peers have does not make a connected member's edits stale", async () => {
   const { document, ada, eve } = await create('read')
   sendByLink(eve, ada, await replicaOf(eve).membership.sign('leave', NO_BYTES))
   await document.pass(1_000)
@@ -69,7 +70,7 @@ it("roster: an entry that only peers have does not make a connected member's edi
   await document.settle([ada])
 })
 
-it('roster: a member never gives up an entry that the edge has confirmed, so a link stays used', async () => {
+it('a member never discards an entry that the edge has confirmed, so an invitation stays used', async () => {
   const { document, edge, ada } = await create('read')
   const invitation = await document.invite('admin')
   const backup = new Map(edge.rows.values)
@@ -84,7 +85,7 @@ it('roster: a member never gives up an entry that the edge has confirmed, so a l
   expect(replicaOf(ada).log.problem).toBe('unverified')
 })
 
-it('roster: a peer without the right `send` cannot invite', async () => {
+it('a peer without the right `send` cannot invite', async () => {
   const { document, edge, ada, eve } = await create('admin')
   const { version } = edge.server.log.roster
   const guest = await memberKeys(document.suite, document.random.bytes(32))
@@ -96,7 +97,7 @@ it('roster: a peer without the right `send` cannot invite', async () => {
   ])
 })
 
-it('roster: a peer cannot join with an expired link', async () => {
+it('a peer cannot join with an expired invitation', async () => {
   const { document, ada, eve } = await create('read')
   const invitation = await document.invite('admin')
   await document.settle([eve])
@@ -123,7 +124,7 @@ function freeloader(eve: SimulatedDevice) {
   }
 }
 
-it("adoption: a writer's live edits cost another writer at most 4 MiB, and its appended edits still arrive", async () => {
+it("a writer's live edits cost another writer at most 4 MiB, and its appended edits still arrive", async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
   for (let step = 0; step < 120; step++) {
@@ -138,7 +139,7 @@ it("adoption: a writer's live edits cost another writer at most 4 MiB, and its a
   expect(bodyOf(ada).toString()).toBe(`e${'a'.repeat(12)}`)
 })
 
-it('adoption: an hour of small live edits costs another writer few entries, and none is lost', async () => {
+it('an hour of small live edits costs another writer few entries, and none is lost', async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
   for (let step = 0; step < 720; step++) {

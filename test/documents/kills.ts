@@ -1,11 +1,11 @@
-// Kills tabs and the edge while two tabs of one device edit a document. Every edit that `saved`
-// claimed must be where it claimed.
+// Kills tabs and the edge while two tabs on one device edit a document. Every edit that `saved` reported as
+// stored must really be stored there.
 //
-// Syncing would repair a loss before a check sees it. So a new tab reports what it has loaded from
-// the device, and a new client reads the edge while the tabs are cut off.
+// Syncing would repair a loss before it could be detected. So a new tab reports what it loaded from the
+// device, and a new client reads from the edge while the tabs are disconnected.
 //
-// A new renderer process costs over a second of CPU time. So each tab runs its client in a worker,
-// and most kills terminate only that. A terminated worker runs no more code, like a crashed page.
+// Starting a renderer process costs over a second of CPU time, so each tab runs its client in a worker and
+// most kills terminate only that. Like a crashed page, a terminated worker runs no more code.
 
 import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,9 +24,9 @@ import type { Claim, Typing } from './kills-worker.ts'
 const PASSWORD = 'correct horse'
 /** The leading tab is the older one, which holds the identity's lock. */
 const VICTIMS = ['leading tab', 'other tab', 'leading tab', 'other tab', 'edge'] as const
-/** A new document now and then keeps each kill cheap. */
+/** Switching to a new document regularly keeps each kill cheap. */
 const KILLS_PER_DOCUMENT = 50
-/** This share of the kills of a tab crashes its whole process. */
+/** The fraction of tab kills that crash the whole renderer process. */
 const CRASH_SHARE = 0.1
 const TYPING_MS = 800
 /** Longer than the five seconds between two entries. */
@@ -75,7 +75,9 @@ class KilledDocument {
     this.#compare('device', expected, loaded)
   }
 
-  /** Half of the kills follow a claim at once, because a premature claim shows best then. */
+  /**
+   * Half of the kills come right after a claim, which is when a premature claim is most likely to be exposed.
+   */
   async typeAndKill(victim: (typeof VICTIMS)[number]): Promise<void> {
     const { browser, edge, line, random } = this.#stage
     for (const tab of this.#tabs) {
@@ -146,7 +148,7 @@ export const kills: LongRun = {
     }
     let started = 0
     const runLane = async (random: () => number) => {
-      // Frequent checkpoints put kills into compaction too.
+      // Frequent checkpoints make some kills happen during compaction.
       const vars = { DOCUMENT_CHECKPOINT_ENTRIES: 8 }
       const edge = stack.adopt(await LocalEdge.start({ vars }), (each) => each.stop())
       const line = stack.adopt(await FlakyProxy.before(edge.port), (each) => each.close())

@@ -27,7 +27,7 @@ async function visit(id: Uint8Array) {
   return { reason: await closed, rosterVersion: frames('denied')[0]?.number }
 }
 
-it('open edge: deletes an idle document, and a member uploads it again', async () => {
+it('an open edge deletes an idle document, and a member uploads it again', async () => {
   const waypost = await openClient(edge.url)
   const ada = await openDocument(waypost, 'idle')
   body(ada).insert(0, 'kept')
@@ -40,7 +40,7 @@ it('open edge: deletes an idle document, and a member uploads it again', async (
   await shows(await openDocument(await openClient(edge.url), link), 'kept')
 })
 
-it('document log: verifies entries against the id of the document, however the URL spells it', async () => {
+it('the log verifies entries against the document id, however the URL encodes it', async () => {
   const waypost = await openClient(edge.url)
   const ada = await openDocument(waypost, 'spelling')
   await synced(ada)

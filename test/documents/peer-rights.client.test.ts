@@ -67,7 +67,7 @@ async function takeTurns(first: SharedDocument, second: SharedDocument, watcher:
   await expect.poll(() => [text(first), text(watcher)].every((each) => each.includes('1'))).toBe(true)
 }
 
-it('peer sync: ignores edits without the right `send`, and awareness without the right `presence`', async () => {
+it('peers ignore edits sent without the `send` right, and awareness sent without the `presence` right', async () => {
   const { proxy, name, peers } = await classroom(
     edges.closed,
     withAccess({}),
@@ -88,7 +88,7 @@ it('peer sync: ignores edits without the right `send`, and awareness without the
   expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
 })
 
-it('peer sync: on a closed edge, ignores a writer whose modified client stays out of the room that would show its rights', async () => {
+it('on a closed edge, peers ignore a writer who avoids the room that would reveal its rights', async () => {
   const { proxy, name, peers } = await classroom(
     edges.closed,
     withAccess({}),
@@ -112,7 +112,7 @@ it('peer sync: on a closed edge, ignores a writer whose modified client stays ou
   expect([text(teacher), text(pupil)]).toEqual(['12', 'NO '])
 })
 
-it('peer sync: a password document reaches its members, and sends nothing to a stranger in a shared room', async () => {
+it('a password-protected document syncs between its members, and sends nothing to a stranger in the same room', async () => {
   const { proxy, name, peers } = await classroom(edges.open, {}, {}, {})
   const met = meeting(peers[0], peers[1])
   const overheard = vi.fn()

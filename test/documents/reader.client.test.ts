@@ -1,4 +1,5 @@
-// The program in reader/ reads documents that the client wrote. So the format page is right and complete.
+// Checks that the format specification is correct and complete, by having the independent program in reader/
+// read documents that the client wrote.
 
 import { execFile } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
@@ -30,13 +31,13 @@ async function append(document: SharedDocument, words: string): Promise<void> {
   await saved(document)
 }
 
-it('second reader: imports nothing of Waypost', () => {
+it('second reader imports nothing of Waypost', () => {
   const sources = globSync(join(FOLDER, '*')).map((path) => readFileSync(path, 'utf8'))
   const imports = sources.join().match(/(?<= from ')[^']+/g) ?? []
   expect(imports.filter((name) => !/^(\.\/|node:|@noble\/|yjs$)/.test(name))).toEqual([])
 })
 
-it('second reader: reads the checkpoint of a document with a password', { tags: ['slow'] }, async () => {
+it('second reader reads the checkpoint of a document with a password', { tags: ['slow'] }, async () => {
   const open = async () => openDocument(await openClient(edge.url), 'plän', { password: 'ﬁve' })
   const [ada, bob] = [await open(), await open()]
   await append(ada, 'one')
@@ -45,7 +46,7 @@ it('second reader: reads the checkpoint of a document with a password', { tags: 
   await expect.poll(() => runReader('plän', 'ﬁve')).toMatchObject({ roster: 1, votes: 2, body: 'one two' })
 })
 
-it('second reader: joins by a link, reads two epochs and a large edit, and notices each forgery', {
+it('the second reader joins by invitation, reads two epochs and a large edit, and detects each forgery', {
   tags: ['slow'],
 }, async () => {
   await edge.restart({})

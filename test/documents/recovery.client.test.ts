@@ -17,7 +17,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-it('document: syncs when a token endpoint that failed at the start works again', async () => {
+it('document syncs when a token endpoint that failed at the start works again', async () => {
   const endpoint = new TokenEndpoint(502)
   const document = await openDocument(await openClient(edge.url, { token: endpoint.token }), 'notes')
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
@@ -30,7 +30,7 @@ it('document: syncs when a token endpoint that failed at the start works again',
   await synced(document)
 })
 
-it('document: reports a refusal of token() once, and asks again only when it is opened again', async () => {
+it('a document reports a refusal from token() once, and only retries when it is reopened', async () => {
   const endpoint = new TokenEndpoint(403)
   const waypost = await openClient(edge.url, { token: endpoint.token })
   const document = await openDocument(waypost, 'notes')
@@ -44,7 +44,7 @@ it('document: reports a refusal of token() once, and asks again only when it is 
   await synced(await openDocument(waypost, 'notes'))
 })
 
-it('document: reports why the edge refuses it, and sets no timer for another attempt', async () => {
+it('a document reports why the edge refused it, and does not retry', async () => {
   const timers = vi.spyOn(globalThis, 'setTimeout')
   onTestFinished(() => timers.mockRestore())
   const document = await openDocument(await openClient(edge.url, withAccess({ rights: ['mail'] })), 'notes')
@@ -54,7 +54,7 @@ it('document: reports why the edge refuses it, and sets no timer for another att
   expect(timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000)).toEqual([])
 })
 
-it('document: imports the code that it needs again after it failed to load', async () => {
+it('a document retries importing its code after a failed load', async () => {
   const path = '../../client/core/edge/pass-request.ts'
   vi.doMock(path, () => Promise.reject(new TypeError('Failed to fetch dynamically imported module')))
   onTestFinished(() => vi.doUnmock(path))
@@ -65,7 +65,7 @@ it('document: imports the code that it needs again after it failed to load', asy
   await synced(document)
 })
 
-it('openDocument and listDocuments: honour timeoutMs and signal while the storage hangs', async () => {
+it('openDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   vi.spyOn(clientOf(waypost).parts.storage, 'list').mockReturnValue(new Promise(() => {}))
   const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [

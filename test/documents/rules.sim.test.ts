@@ -1,4 +1,5 @@
-// Rules of documents that need weeks of time, a hostile member or a damaged device. The real client and log server run in the simulator.
+// Document rules that take weeks of time, a malicious member or a damaged device to test. The real client and
+// log server run in the simulator.
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
@@ -48,7 +49,7 @@ async function isAccepted(
   return document.edge.server.log.roster.version > before
 }
 
-it('invitation: expires after seven days, also for a peer that is a member already', async () => {
+it('an invitation expires after seven days, even for a peer that is already a member', async () => {
   const document = await create()
   const reader = await document.admit('bob', 'read')
   const [early, late] = [await document.invite('read'), await document.invite('admin')]
@@ -65,7 +66,7 @@ it('invitation: expires after seven days, also for a peer that is a member alrea
   expect(replicaOf(dave).log.problem).toBe('refused')
 })
 
-it("roster: refuses a join with another peer's key, a copied access hash, and changes by a writer", async () => {
+it("roster refuses a join with another peer's key, a copied access hash, and changes by a writer", async () => {
   const document = await create()
   const { suite, random, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -88,7 +89,7 @@ it("roster: refuses a join with another peer's key, a copied access hash, and ch
   expect(await isAccepted(document, bob, await join(own))).toBe(true)
 })
 
-it('roster: after a member leaves, the next admin makes keys that the member cannot open', async () => {
+it('after a member leaves, the next admin rotates to keys that the member cannot decrypt', async () => {
   const document = await create()
   const bob = await document.admit('bob', 'write')
   close(document.owner)
@@ -117,7 +118,7 @@ async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, l
   return attempts
 }
 
-it('removal: keeps the entries that the edge acknowledged while the admin was signing it', async () => {
+it('removal keeps the entries that the edge acknowledged while the admin was signing it', async () => {
   const document = await create()
   const bob = await document.admit('bob', 'write')
   const invitation = await document.invite('read')
@@ -131,7 +132,7 @@ it('removal: keeps the entries that the edge acknowledged while the admin was si
   expect(bodyOf(await document.admit('carol', invitation)).toString()).toBe('abc')
 })
 
-it('removal: a writer that appends all the time cannot delay it', async () => {
+it('a writer that appends constantly cannot delay its removal', async () => {
   const document = await create()
   const admin = replicaOf(document.owner)
   const mallory = await document.admit('mallory', 'write')
@@ -144,7 +145,7 @@ it('removal: a writer that appends all the time cannot delay it', async () => {
   expect(document.edge.server.log.roster.epoch).toBe(1)
 })
 
-it('removal: the log takes edits again if the admin of a stale removal vanishes', async () => {
+it('the log accepts edits again if the admin disappears after a stale removal', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -160,7 +161,7 @@ it('removal: the log takes edits again if the admin of a stale removal vanishes'
 })
 
 // The bug of memry#1489: a snapshot deleted updates that it lacked.
-it('checkpoint: a hostile writer confirms nothing alone, and two honest members outvote it', async () => {
+it('a malicious writer cannot confirm a checkpoint alone, and two honest members outvote it', async () => {
   const document = await create(2)
   const { edge, owner } = document
   const bob = await document.admit('bob', 'read')
@@ -181,7 +182,7 @@ it('checkpoint: a hostile writer confirms nothing alone, and two honest members 
   expect(bodyOf(await document.admit('carol', 'read')).toString()).toBe('abc')
 })
 
-it('checkpoint: an admin confirms its own only after 30 days without another member', async () => {
+it('an admin can confirm its own checkpoint only after 30 days without another member', async () => {
   const document = await create(2)
   const { edge, owner } = document
   close(await document.admit('bob', 'write'))
@@ -198,7 +199,7 @@ it('checkpoint: an admin confirms its own only after 30 days without another mem
   }
 })
 
-it('checkpoint: the vote of a reader with a newer schema stops no writer', async () => {
+it('a vote from a reader with a newer schema does not block writers', async () => {
   const document = await create(2)
   const bob = await document.admit('bob', 'read')
   const { membership } = replicaOf(bob)
@@ -211,7 +212,7 @@ it('checkpoint: the vote of a reader with a newer schema stops no writer', async
   ])
 })
 
-it('log: an empty struct is void', async () => {
+it('an update with an empty struct is ignored', async () => {
   const document = await create()
   const { owner } = document
   const { membership, log } = replicaOf(await document.admit('bob', 'write'))
@@ -226,7 +227,7 @@ it('log: an empty struct is void', async () => {
   expect([replicaOf(owner).isDamaged, document.edge.server.log.head.seq]).toEqual([false, 2])
 })
 
-it('log: after an edit that breaks Yjs, the document opens again, and a removal spares newcomers', async () => {
+it('a document reopens after an edit that breaks Yjs, and removing its author protects newcomers', async () => {
   const document = await create()
   const { owner } = document
   const mallory = (await document.admit('mallory', 'write', HostileDevice)) as HostileDevice
@@ -248,7 +249,7 @@ it('log: after an edit that breaks Yjs, the document opens again, and a removal 
   expect(bodyOf(carol).toString()).toBe('abc')
 })
 
-it('client: reports its own exceptions, and does not blame the edge or a peer', async () => {
+it('client reports its own exceptions, and does not blame the edge or a peer', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -266,7 +267,7 @@ it('client: reports its own exceptions, and does not blame the edge or a peer', 
   expect([replicaOf(owner).log.problem, edge.errors]).toEqual(['internal', [listener, bug]])
 })
 
-it('quota: a full document asks for a checkpoint, and then takes the waiting edits', async () => {
+it('a full document requests a checkpoint, and then accepts the waiting edits', async () => {
   const document = await create()
   const { edge, owner } = document
   await document.admit('bob', 'write')
@@ -276,14 +277,14 @@ it('quota: a full document asks for a checkpoint, and then takes the waiting edi
   expect(edge.server.log.checkpoint.seq).toBeGreaterThan(0)
 })
 
-it('log: a page has one signature for all entries of a tab', async () => {
+it('a page has one signature for all entries of a tab', async () => {
   const document = await create()
   await type(document, document.owner, 'a'.repeat(40))
   const entries = document.edge.server.log.entriesAfter(0)
   expect([entries.length, concat(entries).length < 9_000]).toEqual([40, true])
 })
 
-it('device: reads the log again after a row is damaged, and keeps its unsent edits', async () => {
+it('device reads the log again after a row is damaged, and keeps its unsent edits', async () => {
   const document = await create()
   const { edge, owner } = document
   await type(document, owner, 'abc')
@@ -301,7 +302,7 @@ it('device: reads the log again after a row is damaged, and keeps its unsent edi
   expect([rows.length, bodyOf(owner).toString()]).toEqual([2, `abc${'x'.repeat(600)}`])
 })
 
-it('peers: a member without the edge learns of a removal by its link, and then ignores the removed member', async () => {
+it('a member that is cut off from the edge learns of a removal from a peer, and then ignores the removed member', async () => {
   const document = await create()
   const { edge, owner } = document
   const [bob, eve] = [await document.admit('bob', 'write'), await document.admit('eve', 'write')]

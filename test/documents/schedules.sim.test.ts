@@ -1,16 +1,17 @@
-// A few random schedules, and all that have ever failed. `npm run test:long -- documents --schedules` plays 100,000.
+// Runs a few random schedules, plus every one that has ever failed. `npm run test:long -- documents
+// --schedules` runs 100,000.
 
 import { expect, it } from 'vitest'
 import { playDocumentSchedule } from './simulation/schedule.ts'
 import { failingSeeds } from './simulation/schedules.ts'
 
-it('document schedules: all members converge, and no saved edit is lost', async () => {
+it('all members converge, and no saved edit is lost', async () => {
   let checkpoints = 0
   for (const seed of [...failingSeeds(), ...Array(12).keys()])
     checkpoints += (await playDocumentSchedule(seed)).checkpoints
   expect(checkpoints).toBeGreaterThan(0)
 })
 
-it('document schedules: the same seed gives the same schedule', async () => {
+it('the same seed gives the same schedule', async () => {
   expect(await playDocumentSchedule(3)).toEqual(await playDocumentSchedule(3))
 })

@@ -1,4 +1,5 @@
-// One attacker beside honest senders at a real mailbox: it fills the space, draws prekeys, or sends garbage.
+// An attacker and honest senders share a real mailbox. The attacker fills its space, drains its prekeys, or
+// sends garbage.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
@@ -39,7 +40,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork =
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
-it('mailbox: one address fills only its share, also after the mailbox slept, and ten newcomers get through', () =>
+it('one address can fill only its share of a mailbox, even across hibernation, and ten newcomers get through', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_MESSAGES_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
@@ -53,7 +54,7 @@ it('mailbox: one address fills only its share, also after the mailbox slept, and
     for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
   }))
 
-it('prekeys: one address gets only its share, even with work, and ten newcomers get theirs', () =>
+it('one address can draw only its share of prekeys, even with proofs of work, and ten newcomers get theirs', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await fixedOwner(2)
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10
@@ -66,7 +67,7 @@ it('prekeys: one address gets only its share, even with work, and ten newcomers 
       expect(await getsOneTime(owner, from(host), await newProofOfWork(owner))).toBe(true)
   }))
 
-it('prekeys: after the free draws each needs a new valid proof of work, until the next publication', () =>
+it('after the free draws, each prekey needs a new proof of work until the next publication', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
@@ -80,7 +81,7 @@ it('prekeys: after the free draws each needs a new valid proof of work, until th
     expect(await getsOneTime(owner, {})).toBe(true)
   }))
 
-it('mailbox socket: is closed if its owner floods it with frames that delete nothing', async () => {
+it('mailbox socket is closed if its owner floods it with frames that delete nothing', async () => {
   const socket = await MailSocket.owner(await newOwner())
   for (let n = 0; n < 2 * TOKENS_BURST; n++) socket.send({ kind: 'ack', ids: [] })
   expect((await socket.closing()).reason).toBe('flooding')

@@ -17,7 +17,7 @@ import {
   MAIL_RECEIPT_DELAY_MS,
 } from '../../protocol/mail/limits.ts'
 import { MAILBOX_WINDOW_BYTES } from '../../protocol/mail/mailbox/limits.ts'
-import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client/envelope-state.ts'
+import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client.ts'
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
 import type { MailPeer } from './clients.ts'
@@ -43,7 +43,7 @@ async function takes(box: Box, count: number): Promise<void> {
 }
 
 describe('malicious mailbox', () => {
-  it('malicious mailbox: repeats envelopes with old or new ids, and each message is delivered once', async () => {
+  it('delivers each message once when envelopes are replayed under old or new ids', async () => {
     const [alice, bob] = [await opens(), await opens()]
     for (const text of ['one', 'two', 'three']) await alice.mail.send(text, { to: bob.id })
     await expect.poll(bob.messages).toEqual(['one', 'two', 'three'])
@@ -62,7 +62,7 @@ describe('malicious mailbox', () => {
     expect(bob.messages()).toEqual(['one', 'two', 'three', 'four'])
   })
 
-  it('malicious mailbox: reverses the order of envelopes, and each message is delivered once', async () => {
+  it('delivers each message once when envelopes arrive in reverse order', async () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('first', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['first'])
@@ -77,7 +77,7 @@ describe('malicious mailbox', () => {
     expect(bob.messages().toSorted()).toEqual(['a', 'b', 'c', 'd', 'first'])
   })
 
-  it('malicious mailbox: sends an envelope for another peer, which is dropped', async () => {
+  it('drops an envelope meant for another peer', async () => {
     const [alice, bob, carol] = [await opens(), await opens(), await opens()]
     await alice.mail.send('for carol', { to: carol.id })
     await expect.poll(carol.messages).toEqual(['for carol'])
@@ -87,7 +87,7 @@ describe('malicious mailbox', () => {
     expect([bob.messages(), dropsOf(bob)]).toEqual([[], { 'not-for-us': 1 }])
   })
 
-  it('malicious mailbox: changes a bit of an envelope, which is dropped, and the original still arrives', async () => {
+  it('drops a tampered envelope, and still accepts the original', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
     const item = await seals(said(1))
@@ -103,7 +103,7 @@ describe('malicious mailbox', () => {
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
   })
 
-  it('malicious mailbox: confirms an envelope and deletes it, and the sender gets no receipt', async () => {
+  it('gives the sender no receipt when the mailbox confirms an envelope and then deletes it', async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.forgets = true
     const lost = await alice.mail.send('lost', { to: bob.id })
@@ -115,7 +115,7 @@ describe('malicious mailbox', () => {
     expect(new Set(alice.receipts.map(({ id }) => id))).toEqual(new Set([kept.id]))
   })
 
-  it('malicious mailbox: gives two senders the same one-time prekey, and only the second message is lost', async () => {
+  it('loses only the second message when two senders are given the same one-time prekey', async () => {
     const [alice, bob, carol] = [await opens(), await opens(), await opens()]
     const bundle = joinBundle(bob.box.head as Uint8Array, bob.box.oneTime[0])
     edge.lies.draw = (mailbox) => (mailbox === bob.id ? edge.drawn(bundle) : undefined)
@@ -127,7 +127,7 @@ describe('malicious mailbox', () => {
     await expect.poll(bob.messages).toEqual(['first', 'third'])
   })
 
-  it('malicious mailbox: sends more than the inbox holds, and the rest is read after the application handled messages', {
+  it('stops reading when the inbox is full, and continues once the application has handled messages', {
     tags: ['slow'],
     timeout: 150_000,
   }, async () => {
@@ -154,7 +154,7 @@ describe('malicious mailbox', () => {
     expect(new Set(bob.received.map(({ id }) => id)).size).toBe(bob.received.length)
   })
 
-  it('malicious mailbox: reports again and again that prekeys ran out, and does not get new ones each time', async () => {
+  it('does not generate new prekeys each time the mailbox claims to have run out', async () => {
     const bob = await opens()
     expect(bob.box.publications).toBe(1)
     const item = await (await attacker(bob))(said(1))
@@ -168,7 +168,7 @@ describe('malicious mailbox', () => {
     expect(bob.box.publications).toBe(1)
   })
 
-  it('malicious mailbox: sends undecodable frames, which are dropped, and its next envelope is read', async () => {
+  it('drops undecodable frames, and still reads the next envelope', async () => {
     const bob = await opens()
     const item = await (await attacker(bob))(said(1))
     const noise = [
@@ -198,7 +198,7 @@ describe('malicious mailbox', () => {
       },
     ],
     ['never sends a frame', () => {}],
-  ])('mail: the client retries with backoff if the mailbox %s', async (_, act) => {
+  ])('the client retries with backoff if the mailbox %s', async (_, act) => {
     edge.lies.ownerSocket = (ownerSocket) => {
       act(ownerSocket)
       return true
@@ -215,7 +215,7 @@ describe('malicious mailbox', () => {
 })
 
 describe('malicious peer', () => {
-  it('malicious peer: never completes messages of several parts, and they use limited memory', async () => {
+  it('uses limited memory for multi-part messages that are never completed', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
     const piece = (n: number, index: number, count: number, bytes = 20): Promise<HostileEnvelope> => {
@@ -234,7 +234,7 @@ describe('malicious peer', () => {
     expect(dropsOf(bob)).toEqual({ 'too-large': 3, 'too-much-held': 2 })
   })
 
-  it('recipient: gives a sender its access key only when it writes back', async () => {
+  it('gives a sender its access key only when writing back', async () => {
     const [alice, bob] = [await opens(), await opens()]
     const kinds: string[] = []
     edge.lies.put = (mailbox, { proof }) => {
@@ -251,7 +251,7 @@ describe('malicious peer', () => {
     expect(kinds.at(-1)).toBe('access')
   })
 
-  it('malicious peer: refuses receipts, and only one message waits for it', { tags: ['slow'] }, async () => {
+  it('queues only one envelope for a peer that refuses receipts', { tags: ['slow'] }, async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = (mailbox) => (mailbox === alice.id ? { status: 500 } : undefined)
     for (let i = 0; i < 3; i++) {
@@ -263,7 +263,7 @@ describe('malicious peer', () => {
   })
 })
 
-it("malicious peer: names another peer's mailbox, and the receipts go to its own", async () => {
+it("sends receipts to the peer's own mailbox when it names someone else's", async () => {
   const [alice, bob, carol, mallory] = [await opens(), await opens(), await opens(), await newOwner()]
   const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
   const targets = new Set<string>()
@@ -275,7 +275,7 @@ it("malicious peer: names another peer's mailbox, and the receipts go to its own
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
 })
 
-it('inbox: keeps all mail until the first listener is added', { tags: ['slow'] }, async () => {
+it('inbox keeps all mail until the first listener is added', { tags: ['slow'] }, async () => {
   const [alice, bob] = [await opens(), await opens()]
   bob.stopListening()
   const sent = Array.from({ length: 20 }, (_, i) => i)
@@ -286,7 +286,7 @@ it('inbox: keeps all mail until the first listener is added', { tags: ['slow'] }
 })
 
 describe('ten thousand unknown senders', () => {
-  it('mail state: unknown senders evict each other, and not a peer that we wrote to', async () => {
+  it('evicts strangers to make room for each other, but never a peer that we have written to', async () => {
     const storage = memoryStorage()
     const suite = await openSuite()
     const { id, key } = await newOwner()

@@ -30,7 +30,7 @@ async function mailbox(broken = false) {
 }
 
 describe('mailbox that fails', () => {
-  it('circuit breaker: pauses calls to a failing mailbox only, and tests it until it works', async () => {
+  it('pauses calls to the failing mailbox only, and probes it until it recovers', async () => {
     const [bad, good] = [await mailbox(true), await mailbox()]
     for (let i = 0; i < OBJECT_CALLS_MIN; i++) expect((await reads(bad)).body.error.code).toBe('internal')
     const { status, headers, body } = await reads(bad)
@@ -54,7 +54,7 @@ describe('mailbox that fails', () => {
     expect(after.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)
   })
 
-  it('circuit breaker: a call that hangs times out, and the client gets a retry time', {
+  it('times out a call that hangs, and tells the client when to retry', {
     tags: ['slow'],
   }, async () => {
     const owner = await mailbox()
@@ -69,7 +69,7 @@ describe('mailbox that fails', () => {
     expect((await Figures.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
   })
 
-  it('circuit breaker: does not count errors that the caller caused', async () => {
+  it('circuit breaker does not count errors that the caller caused', async () => {
     const owner = await mailbox()
     const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
@@ -82,7 +82,7 @@ describe('mailbox that fails', () => {
 })
 
 describe('load shedding', () => {
-  it('load shedding: refuses reads before writes, and never critical requests', async () => {
+  it('refuses reads before writes, and never critical requests', async () => {
     const owner = await mailbox()
     const before = await Figures.read()
     let release = () => {}

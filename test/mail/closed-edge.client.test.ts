@@ -25,7 +25,7 @@ afterAll(async () => {
 const open = (identity: string, options = {}) => openClient(edge.url, { identity, directory, ...options })
 const stateOf = (waypost: Waypost) => (waypost.status().report as ClientReport).mail?.state
 
-it('closed edge: carries mail only for users with the right', async () => {
+it('closed edge carries mail only for users with the right', async () => {
   const [ada, bob] = [await open('ada', withAccess({})), await open('bob', withAccess({ rights: ['mail'] }))]
   await expect.poll(() => stateOf(bob)).toBe('open')
   const received: unknown[] = []
@@ -39,7 +39,7 @@ it('closed edge: carries mail only for users with the right', async () => {
   await expect.poll(() => received).toEqual(['hello'])
 })
 
-it('closed edge: keeps a message although two tokens in a row expire on their way to the edge', async () => {
+it('a closed edge still delivers a message when two tokens in a row expire in flight', async () => {
   const bob = await open('recipient', withAccess({}))
   const expired: ReturnType<typeof withAccess>[] = []
   const ada = await open('sender', { token: () => (expired.pop() ?? withAccess({})).token() })
@@ -54,7 +54,7 @@ it('closed edge: keeps a message although two tokens in a row expire on their wa
   expect(expired).toEqual([])
 })
 
-it('closed edge: reports queued mail as failed when the user is really refused', async () => {
+it('closed edge reports queued mail as failed when the user is really refused', async () => {
   const bob = await open('addressee', withAccess({}))
   await expect.poll(() => stateOf(bob)).toBe('open')
   const endpoint = new TokenEndpoint(502)
@@ -65,7 +65,7 @@ it('closed edge: reports queued mail as failed when the user is really refused',
   expect(await receipt).toEqual({ id: error.messageId, to: bob.id, state: 'failed' })
 })
 
-it('mailbox socket: closes after its token has expired, and stays open with a valid one', {
+it('mailbox socket closes after its token has expired, and stays open with a valid one', {
   tags: ['slow'],
 }, async () => {
   let sockets = 0

@@ -1,4 +1,4 @@
-// Sealed boxes and mail in Chromium, with each implementation of the cryptography.
+// HPKE and mail encryption in Chromium, with each cryptography backend.
 
 import { afterAll, expect, it } from 'vitest'
 import type * as Differential from '../core/crypto/differential.ts'
@@ -16,7 +16,7 @@ afterAll(async () => {
   await browser?.close()
 })
 
-it('mail encryption: all implementations in Chromium are compatible', { timeout: 240_000 }, async () => {
+it('all implementations in Chromium are compatible', { timeout: 240_000 }, async () => {
   const script = await pageScript(
     'mailCryptography',
     `export { differential } from './test/core/crypto/differential.ts'

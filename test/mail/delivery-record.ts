@@ -76,7 +76,7 @@ export class MailRecord {
   close(): void {
     for (const [who, { sent, heard }] of this.#conversations)
       for (const n of sent.keys())
-        if (!heard.has(n)) this.faults.push(`${n} of ${who} was sent, and never heard`)
+        if (!heard.has(n)) this.faults.push(`${n} of ${who} was sent but never received`)
   }
 
   #of(from: string, to: string): Conversation {
@@ -89,7 +89,7 @@ export class MailRecord {
   #hear(person: string, life: number, said: Extract<PersonSays, { kind: 'heard' | 'handled' }>): void {
     const { peer, n } = said
     const talk = this.#of(peer, person)
-    const what = `${n} of ${peer.slice(0, 6)} to ${person.slice(0, 6)}, heard in life ${life},`
+    const what = `${n} of ${peer.slice(0, 6)} to ${person.slice(0, 6)}, received in run ${life},`
     if (!talk.sending.has(n)) this.faults.push(`${what} was never sent`)
     const before = talk.heard.get(n)
     if (before === undefined) {
@@ -101,7 +101,7 @@ export class MailRecord {
       if (before.handledAtMs !== undefined) this.#againThoughHandled(person, before.life, before.handledAtMs)
     }
     const last = talk.lastIn.get(life) ?? -1
-    if (n <= last) this.faults.push(`${what} came after ${last} in the same life`)
+    if (n <= last) this.faults.push(`${what} came after ${last} in the same run`)
     talk.lastIn.set(life, n)
     talk.heard.set(n, { life, handledAtMs: undefined })
   }
@@ -117,8 +117,8 @@ export class MailRecord {
     if (before.life === life) this.faults.push(`${what} came twice`)
     for (const [between, last] of lastIn)
       if (between > before.life && between < life && last > n)
-        this.faults.push(`${what} was passed over in ${between}`)
-    if (read.has(id)) this.faults.push(`${what} had been read, as its sender was told`)
+        this.faults.push(`${what} was skipped in ${between}`)
+    if (read.has(id)) this.faults.push(`${what} had already been reported as read`)
   }
 
   #againThoughHandled(person: string, life: number, handledAtMs: number): void {

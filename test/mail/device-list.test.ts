@@ -6,12 +6,12 @@ import { activeDevices, slotFor } from '../../protocol/mail/mailbox/devices.ts'
 
 const seenAt = (...times: number[]) => times.map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
 
-it('device list: a known device keeps its slot, and a fifth evicts the least recently seen', () => {
+it('a known device keeps its slot, and a fifth evicts the least recently seen', () => {
   expect(slotFor(seenAt(5, 3), 'new')).toBe(2)
   expect(slotFor(seenAt(5, 3, 4, 6), 'd3')).toBe(3)
   expect(slotFor(seenAt(5, 3, 4, 6), 'new')).toBe(1)
 })
 
-it('device list: a device gets no mail if another was seen more than 30 days later', () => {
+it('a device gets no mail if another was seen more than 30 days later', () => {
   expect(activeDevices(seenAt(0, 1, MAIL_DEVICE_IDLE_MS + 1))).toEqual(['d1', 'd2'])
 })

@@ -55,7 +55,7 @@ async function link(one: MailPeer, other: MailPeer) {
   return room
 }
 
-it('devices: a device that joins a conversation gets later mail, and both devices can answer', {
+it('a device that joins a conversation gets later mail, and both devices can answer', {
   tags: ['slow'],
 }, async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
@@ -78,7 +78,7 @@ it('devices: a device that joins a conversation gets later mail, and both device
   for (const { waypost } of [alice, phone, desk]) expect(reportOf(waypost).drops).toEqual({})
 })
 
-it('devices: the full mailbox of a dead device does not stop mail for another', async () => {
+it("a dead device's full mailbox does not block mail to another device", async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
   await phone.waypost.close()
   const send = (text: string) => alice.mail.send(text, { to: phone.id, priority: 'low' })
@@ -91,7 +91,7 @@ it('devices: the full mailbox of a dead device does not stop mail for another', 
   await expect.poll(desk.messages).toEqual(['hello'])
 })
 
-it('devices: a message to a peer that is connected on one device reaches each device once, by mail', async () => {
+it('a message to a peer that is connected on one device reaches each device once, by mail', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
   expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('mailbox')
@@ -100,7 +100,7 @@ it('devices: a message to a peer that is connected on one device reaches each de
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
 })
 
-it('devices: each device gets messages in order while the link moves from one to another', async () => {
+it('each device gets messages in order while the link moves from one to another', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
   const room = await link(alice, desk)
@@ -111,7 +111,7 @@ it('devices: each device gets messages in order while the link moves from one to
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
 })
 
-it('devices: a fifth device evicts the first, which gets mail again after it reconnects', {
+it('a fifth device evicts the first, which gets mail again after it reconnects', {
   tags: ['slow'],
   timeout: 60_000,
 }, async () => {
@@ -127,7 +127,7 @@ it('devices: a fifth device evicts the first, which gets mail again after it rec
   for (const device of [again, fifth]) await expect.poll(device.messages).toEqual(['hello'])
 })
 
-it('tabs: a message leaves the inbox when a tab without the mailbox has handled it', async () => {
+it('a message leaves the inbox when a tab without the mailbox has handled it', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   await expect.poll(() => second.status()?.state).toBe('waiting')
   first.stopListening()
@@ -136,7 +136,7 @@ it('tabs: a message leaves the inbox when a tab without the mailbox has handled 
   await expect.poll(() => first.status()?.inbox).toBe(0)
 })
 
-it('tabs: a message over a link reaches all tabs, unless it is addressed to one', async () => {
+it('a message over a link reaches all tabs, unless it is addressed to one', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   const room = await link(alice, second)
   await alice.mail.send('to the tab', { to: room.peers[0] ?? '' })
@@ -145,7 +145,7 @@ it('tabs: a message over a link reaches all tabs, unless it is addressed to one'
   await expect.poll(first.messages).toEqual(['to the id'])
 })
 
-it('block: mail of a peer that one tab blocked reaches no tab and gets no receipt', async () => {
+it('mail from a peer that one tab blocked reaches no tab and gets no receipt', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   await expect.poll(() => second.status()?.state).toBe('waiting')
   await second.waypost.block(alice.id)
@@ -164,7 +164,7 @@ async function openIn(network: string, identity: string): Promise<MailPeer> {
   return peer
 }
 
-it('networks: one identity has a separate inbox and outbox in each', async () => {
+it('one identity has a separate inbox and outbox in each', async () => {
   const [alice, bob] = [await openIn('work', 'alice'), await openIn('work', 'bob')]
   bob.stopListening()
   await alice.mail.send('unread', { to: bob.id })
@@ -186,7 +186,7 @@ it('networks: one identity has a separate inbox and outbox in each', async () =>
   expect(playingBob.messages()).toEqual(['move'])
 })
 
-it('first message: the sender makes a proof of work for a one-time prekey after an attacker took the free ones', async () => {
+it('the sender does a proof of work for a one-time prekey after an attacker has drawn the free ones', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
   for (let n = 0; n < MAILBOX_FREE_DRAWS; n++)
     await (await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).text()
@@ -204,7 +204,7 @@ it('first message: the sender makes a proof of work for a one-time prekey after 
   expect(proofsNeeded).toEqual([true, false])
 })
 
-it('access rules: a mailbox that the thief of a pass closed opens again when its owner starts', async () => {
+it('the owner restores access rules that someone with a stolen pass had changed', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
   await bob.waypost.close()
   await fetch(`${edge.url}/v1/mailboxes/${bob.id}/access`, {

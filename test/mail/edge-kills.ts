@@ -1,5 +1,6 @@
-// Clients with two edges send messages over links and by mail, while the first edge is killed and started again. `npm test` does it once
-// with few clients (failover.faults.test.ts), and `npm run test:long -- mail --edges 400` with as many as you like.
+// Clients with two edges send messages over links and by mail while the first edge is killed and restarted.
+// `npm test` does this once with a few clients (failover.faults.test.ts), and `npm run test:long -- mail
+// --edges 400` with any number.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -20,8 +21,8 @@ export interface EdgeTerms {
 const PER_ROOM = 8
 const AT_ONCE = 8
 /**
- * The pauses between messages to a neighbour in the room, and between messages by mail. One process can handle this
- * many.
+ * The intervals between messages over links and between mailed messages, chosen so that one process can keep
+ * up.
  */
 const messageMs = (clients: number) => Math.max(400, clients * 20)
 const mailMs = (clients: number) => Math.max(1_500, clients * 100)
@@ -52,7 +53,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   const faults: string[] = []
   const directory = mkdtempSync(join(tmpdir(), 'waypost-kills-'))
   const people = await arrive([first.url, second.url], clients, directory)
-  print(`${clients} clients are in ${Math.ceil(clients / PER_ROOM)} rooms, and talk`)
+  print(`${clients} clients are exchanging messages in ${Math.ceil(clients / PER_ROOM)} rooms`)
   const talk = new Talk(people)
   await sleep(4_000)
   const backMs: number[] = []
@@ -81,8 +82,8 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   }
   await talk.end()
   const { lost, twice } = await talk.judge()
-  if (lost.length > 0) faults.push(`${lost.length} acknowledged messages were lost, as ${lost[0]}`)
-  if (twice.length > 0) faults.push(`${twice.length} messages were heard twice, as ${twice[0]}`)
+  if (lost.length > 0) faults.push(`${lost.length} acknowledged messages were lost, such as ${lost[0]}`)
+  if (twice.length > 0) faults.push(`${twice.length} messages were received twice, such as ${twice[0]}`)
   await Promise.all(people.map(({ waypost }) => waypost.close()))
   rmSync(directory, { recursive: true, force: true })
   await first.stop()

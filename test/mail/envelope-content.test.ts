@@ -28,7 +28,7 @@ const anyContent: fc.Arbitrary<content.Content> = fc.oneof(
 )
 
 describe('envelope content', () => {
-  it('envelope content: decodes to what was encoded', () => {
+  it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(anyContent, (value) => {
         expect(content.tryDecodeContent(content.encodeContent(value))).toEqual(value)
@@ -36,7 +36,7 @@ describe('envelope content', () => {
     )
   })
 
-  it('envelope content: has the calculated size', () => {
+  it('has the calculated size', () => {
     const [id, data, accessKey] = [new Uint8Array(16), new Uint8Array(100), new Uint8Array(32)]
     const length = (value: content.Content) => content.encodeContent(value).length
     expect(length({ part: { id, sentAtMs: 1, index: 0, count: 2, bytes: data } })).toBe(
@@ -48,7 +48,7 @@ describe('envelope content', () => {
     expect(length({ receipts: [receipt, receipt] })).toBe(two)
   })
 
-  it('envelope content: unknown sections of a later version are skipped', () => {
+  it('unknown sections of a later version are skipped', () => {
     const accessKey = new Uint8Array(32).fill(7)
     const later = Uint8Array.of(99, 0, 0, 0, 3, 1, 2, 3)
     const read = content.tryDecodeContent(new Uint8Array([...later, ...content.encodeContent({ accessKey })]))
@@ -65,7 +65,7 @@ describe('envelope content', () => {
     expect(content.tryDecodeContent(beyond)).toBeUndefined()
   })
 
-  it('envelope content: decoding any bytes never throws', () => {
+  it('decoding any bytes never throws', () => {
     fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), (any) => void content.tryDecodeContent(any)))
   })
 })

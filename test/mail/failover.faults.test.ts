@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { killEdges } from './edge-kills.ts'
 
-it('failover: clients with two edges survive the loss of one, and lose no message', {
+it('clients with two edges survive the loss of one, and lose no message', {
   tags: ['slow'],
   timeout: 400_000,
 }, async () => {

@@ -1,4 +1,4 @@
-// A malicious edge that gives senders false answers: to requests for prekeys, and to messages for a mailbox.
+// A malicious edge that gives senders false responses to prekey requests and to puts.
 
 import { describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -16,20 +16,23 @@ import { type MailOwner, newOwner } from './participants.ts'
 
 const DAY_MS = 24 * 3_600_000
 
-describe('false answers to a message', () => {
+describe('false responses to a put', () => {
   const answers: readonly [string, Answer | 'never'][] = [
     ['is 500', { status: 500 }],
     [
-      'is 429, and a wait without end',
+      'is a 429 with an endless retry delay',
       { status: 429, body: { error: { code: 'rate-limited', retryAfterMs: 1e300 } } },
     ],
-    ['is the name of a method of every object', { status: 400, body: { error: { code: 'toString' } } }],
-    ['is stored, of another envelope', { status: 201, body: { id: 'AAAAAAAAAAAAAAAAAAAAAA' } }],
+    [
+      'has the name of an Object method as its error code',
+      { status: 400, body: { error: { code: 'toString' } } },
+    ],
+    ['confirms a different envelope', { status: 201, body: { id: 'AAAAAAAAAAAAAAAAAAAAAA' } }],
     ['is a page', { status: 200, body: '<html>Welcome to our Wi-Fi</html>' }],
     ['is empty', { status: 200 }],
     ['never comes', 'never'],
   ]
-  it.each(answers)('edge whose answer %s: confirms nothing, and the client waits', async (_, answer) => {
+  it.each(answers)('does not treat the message as stored if the response %s', async (_, answer) => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = () => answer
     const sending = alice.mail.send('hello', { to: bob.id }).then(
@@ -47,7 +50,7 @@ describe('false answers to a message', () => {
   })
 })
 
-it('endless answer: the client stops reading it', async () => {
+it('stops reading an endless response', async () => {
   const [alice, bob] = [await opens(), await opens()]
   edge.lies.put = () => ({ status: 200, body: ENDLESS })
   const sending = codeOf(alice.mail.send('hello', { to: bob.id }))
@@ -56,7 +59,7 @@ it('endless answer: the client stops reading it', async () => {
   expect(await sending).toBe('closed')
 })
 
-describe('an edge that gives a sender', () => {
+describe('forged prekeys', () => {
   /** Returns the error code of the sender, and the number of messages that reached the edge. */
   async function outcomeOf(bundle: (owner: MailOwner) => Promise<Uint8Array>): Promise<unknown> {
     const [alice, owner] = [await opens(), await newOwner()]
@@ -71,10 +74,10 @@ describe('an edge that gives a sender', () => {
   }
 
   it.each<[string, (owner: MailOwner) => Promise<Uint8Array>]>([
-    ['those of another peer', async () => (await madeBy(await newOwner())).head],
+    ["another peer's keys", async () => (await madeBy(await newOwner())).head],
     ['expired ones', async (owner) => (await madeBy(owner, Date.now() - 31 * DAY_MS)).head],
     [
-      'ones with a wrong signature',
+      'keys with an invalid signature',
       async (owner) => {
         const { head } = await madeBy(owner)
         return head.map((byte, i) => (i === 40 ? byte ^ 1 : byte))
@@ -87,8 +90,8 @@ describe('an edge that gives a sender', () => {
         return joinBundle((await madeBy(owner)).head, other.oneTime[0]?.bytes)
       },
     ],
-    ['half of the bytes', async (owner) => (await madeBy(owner)).head.subarray(0, HEAD_BYTES / 2)],
-  ])('mail: is not sent if the edge gives %s as prekeys', async (_, bundle) => {
+    ['a truncated bundle', async (owner) => (await madeBy(owner)).head.subarray(0, HEAD_BYTES / 2)],
+  ])('sends nothing if the edge returns %s', async (_, bundle) => {
     expect(await outcomeOf(bundle)).toEqual(['not-allowed', 0])
   })
 })

@@ -79,7 +79,7 @@ function expectRefusedOrCanonical(bytes: Uint8Array): void {
 describe.each(KINDS)('mail frame: %s', (kind) => {
   const frames = framesOf(kind)
 
-  it('mail frame: decodes to what was encoded', () => {
+  it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(frames, (frame) => {
         expect(decodeMail(encodeMail(frame))).toEqual(frame)
@@ -126,25 +126,25 @@ it('an ack frame is rejected if it has too many ids', () => {
 })
 
 describe('decodeMail()', () => {
-  it('decodeMail(): throws only a WireError, for any bytes', () => {
+  it('throws only a WireError, for any bytes', () => {
     fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: 5_000 })
   })
 
-  it('decodeMail(): refuses unknown types and empty input', () => {
+  it('refuses unknown types and empty input', () => {
     const known = new Set<number>(Object.values(MAIL_FRAME))
     for (let type = 0; type <= 0xff; type++)
       if (!known.has(type)) expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
     expect(read(new Uint8Array(0))).toBe('truncated')
   })
 
-  it('decodeMail(): returns envelopes as views, without copies', () => {
+  it('returns envelopes as views, without copies', () => {
     const frame = fc.sample(framesOf('envelope'), 1)[0] as MailFrame
     const bytes = encodeMail(frame)
     const back = decodeMail(bytes)
     expect(back.kind === 'envelope' && back.envelope.buffer).toBe(bytes.buffer)
   })
 
-  it('decodeMail(): refuses unknown priorities', () => {
+  it('refuses unknown priorities', () => {
     const frame = encodeMail(fc.sample(framesOf('envelope'), 1)[0] as MailFrame)
     expect(read(frame.fill(4, 17, 18))).toBe('bad-value')
   })
@@ -189,7 +189,7 @@ describe('README of mailboxes', () => {
     },
   )
 
-  it('README of mailboxes: shows every frame', () => {
+  it('shows every frame', () => {
     const shown = blocks.map((block) => decodeMail(annotated(block).bytes).kind)
     expect(new Set(shown)).toEqual(new Set(KINDS))
     expect(Object.keys(MAIL_PROOF)).toEqual(['access', 'proofOfWork'])

@@ -32,7 +32,7 @@ async function goodFrames(): Promise<Uint8Array[]> {
 }
 
 describe('random socket messages', () => {
-  it('mailbox socket: refuses random messages, and the mailbox keeps its envelopes', async () => {
+  it('refuses random messages, and the mailbox keeps its envelopes', async () => {
     const random = new Random('waypost mailbox 2026-11')
     const good = await goodFrames()
     const refused = new Set<string>()
@@ -58,7 +58,7 @@ describe('random socket messages', () => {
     expect([...refused].sort()).toEqual(['malformed', 'unexpected'])
   })
 
-  it('mailbox socket: refuses a message that is too large without decoding it', async () => {
+  it('refuses a message that is too large without decoding it', async () => {
     const owner = await newOwner()
     await allows(owner)
     const socket = await MailSocket.owner(owner)
@@ -68,7 +68,7 @@ describe('random socket messages', () => {
 })
 
 describe('random requests', () => {
-  it('mailbox over HTTP: refuses random requests with an error code, and without a stack trace', async () => {
+  it('mailbox over HTTP refuses random requests with an error code, and without a stack trace', async () => {
     const random = new Random('waypost mailbox http 2026-11')
     const owner = await newOwner()
     await allows(owner)
@@ -115,7 +115,7 @@ describe('random requests', () => {
     expect((await put(owner, await contactPut(owner))).status).toBe(201)
   })
 
-  it('mailbox socket: refuses random upgrade headers with a frame on the socket', async () => {
+  it('mailbox socket refuses random upgrade headers with a frame on the socket', async () => {
     const random = new Random('waypost mailbox upgrade 2026-11')
     const owner = await newOwner()
     for (let i = 0; i < 40; i++) {

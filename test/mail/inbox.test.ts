@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { Inbox, type InboxMessage } from '../../client/mail/envelope-reader.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
-it('inbox: delivers by priority, and within a priority in the order of arrival', () => {
+it('inbox delivers by priority, and within a priority in the order of arrival', () => {
   const inbox = new Inbox()
   const priorities: readonly Priority[] = ['low', 'normal', 'critical', 'low', 'high', 'critical', 'normal']
   inbox.add(

@@ -1,5 +1,5 @@
-// Processes with identities send each other mail, while they and the edge are killed at random. `npm test` kills a few times,
-// `npm run test:long -- mail --clients 100` a hundred times.
+// Processes with persistent identities send each other mail while they and the edge are killed at random.
+// `npm test` kills a few times, and `npm run test:long -- mail --clients 100` a hundred times.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { CROWDED, sleep } from './traffic/transport.ts'
 
 export interface PeopleTerms {
   readonly kills: number
-  /** Probability that a kill hits the edge: half of the time with a person, else alone. */
+  /** The probability that a kill hits the edge. Half of those also kill a client. */
   readonly edgeShare: number
   /** Probability that all connections break in the middle of a frame before a kill. */
   readonly cutShare: number
@@ -32,7 +32,7 @@ const OPEN_MS_MAX = 60_000
 const REST_MS_MAX = 60_000
 
 class Person {
-  /** Known when its mailbox is open for the first time. */
+  /** Set once the client's mailbox has opened for the first time. */
   id = ''
   readonly #name: string
   readonly #record: MailRecord

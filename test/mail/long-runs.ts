@@ -1,4 +1,5 @@
-// The long runs of mail: messages must survive while the edge, the clients and their connections die.
+// The long runs for mail, in which messages must survive crashes of the edge and the clients, and broken
+// connections.
 
 import type { LongRuns } from '../support/long-run.ts'
 import { killEdges } from './edge-kills.ts'

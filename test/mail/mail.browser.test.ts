@@ -75,7 +75,7 @@ async function reopened(tab: Page): Promise<Page> {
   return again
 }
 
-/** For a number, sends as many bytes. */
+/** If `message` is a number, sends that many bytes. */
 function sends(page: Page, to: string, message: string | number): Promise<Receipt> {
   return page.evaluate(
     ([to, message]) =>
@@ -92,7 +92,7 @@ function begins(page: Page, to: string, text: string): Promise<void> {
   ] as const)
 }
 
-/** Returns a page that has a mailbox and is away. */
+/** Returns a page that has a mailbox and is offline. */
 async function withMailbox(): Promise<{ page: Page; id: string }> {
   const page = await browser.page()
   const id = await arrives(page)
@@ -101,7 +101,10 @@ async function withMailbox(): Promise<{ page: Page; id: string }> {
   return { page, id }
 }
 
-/** Resolves when messages to the peer take this way. Undefined: the page knows that no link is left. */
+/**
+ * Waits until messages to the peer take this path or, for undefined, until the page knows that no link is
+ * left.
+ */
 async function has(page: Page, way: Via | undefined, id: string): Promise<void> {
   const wayTo = (id: string) => mailed.waypost.status().links.find(({ peer }) => peer === id)?.via
   await expect.poll(() => page.evaluate(wayTo, id)).toBe(way)
@@ -116,7 +119,7 @@ async function hears(page: Page, from: Page, id: string, texts: readonly unknown
 }
 
 describe('mail between browsers that are never online together', () => {
-  it('mail: two browsers that are never online together can hold a conversation', async () => {
+  it('two browsers that are never online together can hold a conversation', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     const alices = await arrives(alice)
     expect(await sends(alice, bob.id, 'are you there?')).toMatchObject({ via: 'mailbox' })
@@ -134,7 +137,7 @@ describe('mail between browsers that are never online together', () => {
 })
 
 describe('mail in three tabs of one identity', () => {
-  it.each([0, 1, 2])('mail in three tabs: a message arrives once, though tab %i crashes', async (killed) => {
+  it.each([0, 1, 2])('delivers a message once although tab %i crashes', async (killed) => {
     const [alice, first] = [await browser.page(), await browser.page()]
     const tabs = [first, await browser.tabBeside(first), await browser.tabBeside(first)]
     await arrives(alice)
@@ -176,7 +179,7 @@ describe('mail while the leading tab is suspended', () => {
   }
 
   it.each(Object.entries(suspensions))(
-    'tab that is %s: another tab takes over, and mail still works after it resumes',
+    'another tab takes over from one that is %s, and mail still works after it resumes',
     async (_, suspend) => {
       const [first, bob] = [await browser.page(), await browser.page()]
       const second = await browser.tabBeside(first)
@@ -212,7 +215,7 @@ describe('mail while the leading tab is suspended', () => {
 describe('mail written offline', () => {
   // 0: the page closes directly after it called send().
   it.each([0, 300])(
-    'message whose tab closes offline %i ms after send(): is sent once, by the next tab',
+    'a message is sent once by the next tab if its own tab closes offline %i ms after send()',
     async (ms) => {
       const [tab, bob] = [await browser.page(), await withMailbox()]
       await arrives(tab)
@@ -229,7 +232,7 @@ describe('mail written offline', () => {
     },
   )
 
-  it('message written offline: is sent once when the network returns', async () => {
+  it('is sent once when the network returns', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice)
     await isOpen(alice)
@@ -256,7 +259,7 @@ describe('mail from a page that starts offline', () => {
     return { tab: alice.page, bob }
   }
 
-  it('page that starts offline: sends its message once when the network returns', async () => {
+  it('sends its message once when the network returns', async () => {
     const { tab, bob } = await startsOffline('from the train')
     await tab.context().setOffline(false)
     await expect.poll(async () => (await statusOf(tab))?.outbox).toBe(0)
@@ -264,7 +267,7 @@ describe('mail from a page that starts offline', () => {
     await hears(bob.page, tab, bob.id, ['from the train'])
   })
 
-  it('page that starts offline and closes: the next tab sends its message once', async () => {
+  it('the next tab sends its message once', async () => {
     const { tab, bob } = await startsOffline('from the tunnel')
     const again = await reopened(tab)
     await arrives(again)
@@ -274,7 +277,7 @@ describe('mail from a page that starts offline', () => {
 })
 
 describe('mail for a page that reloads', () => {
-  it('page that reloads while it receives: gets fifty messages in order, and no handled message twice', async () => {
+  it('page that reloads while it receives gets fifty messages in order, and no handled message twice', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice)
     const texts = Array.from({ length: 50 }, (_, i) => `number ${i}`)
@@ -308,7 +311,7 @@ describe('mail for a page that reloads', () => {
 })
 
 describe('mail for a peer with a link', () => {
-  it('peer with a link that reloads or crashes: gets each message from that time once', async () => {
+  it('delivers each message once across a reload or a crash', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice, 'crash')
     await arrives(bob.page, 'crash')
@@ -329,7 +332,7 @@ describe('mail for a peer with a link', () => {
     await hears(tab, alice, bob.id, ['to a dead tab'])
   })
 
-  it('peer with a direct link that crashes: gets the messages that the link lost before later ones', async () => {
+  it("delivers the messages that a crashed peer's direct link lost before later ones", async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice, 'direct')
     await arrives(bob.page, 'direct')
@@ -345,7 +348,7 @@ describe('mail for a peer with a link', () => {
 })
 
 describe('mail on a second device', () => {
-  it('second device: gets each message, and so does the first', async () => {
+  it('delivers each message to both devices', async () => {
     const [phone, desk, alice] = [await browser.page(), await browser.page(), await browser.page()]
     const id = await arrives(phone)
     await isOpen(phone)

@@ -43,7 +43,7 @@ async function awayPeer(name: string): Promise<string> {
 const wasRead = ({ receipts }: MailPeer) => expect.poll(() => receipts.at(-1)?.state).toBe('read')
 
 describe('mail', () => {
-  it('mail: does not store messages with reliable: false', async () => {
+  it('does not store messages with reliable: false', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     await alice.mail.send('a position', { to, reliable: false })
@@ -52,7 +52,7 @@ describe('mail', () => {
     await expect.poll(() => bob.messages()).toEqual(['a message'])
   })
 
-  it('mail: works if another feature fails to load', async () => {
+  it('works if another feature fails to load', async () => {
     const to = await awayPeer('bob')
     const parts = await openParts(
       [new URL(`${edge.url}/`)],
@@ -73,7 +73,7 @@ describe('mail', () => {
     await client.api.close()
   })
 
-  it('mail: a message waits for an offline peer, and its sender learns that it was read', async () => {
+  it('a message waits for an offline peer, and its sender learns that it was read', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const message = { text: 'See you tomorrow', at: new Date(0) }
@@ -84,7 +84,7 @@ describe('mail', () => {
     await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to, state: 'read' })
   })
 
-  it('mail: peers that are never online together can hold a conversation', async () => {
+  it('peers that are never online together can hold a conversation', async () => {
     let to = await awayPeer('bob')
     const heard: unknown[] = []
     for (const [turn, name] of ['alice', 'bob', 'alice', 'bob', 'alice'].entries()) {
@@ -98,7 +98,7 @@ describe('mail', () => {
     expect(heard).toEqual(['alice 0', 'bob 1', 'alice 2', 'bob 3'])
   })
 
-  it('mail: a higher priority arrives first, and within a priority the order is kept', async () => {
+  it('a higher priority arrives first, and within a priority the order is kept', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const low = ['low 1', 'low 2', 'low 3']
@@ -112,7 +112,7 @@ describe('mail', () => {
     expect(bob.messages().filter((text) => critical.includes(text as string))).toEqual(critical)
   })
 
-  it('mail: a message of almost 900 KiB arrives whole, and a larger one is refused', async () => {
+  it('a message of almost 900 KiB arrives whole, and a larger one is refused', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const large = new Uint8Array(899 * KIB).map((_, i) => i * 31)
@@ -123,14 +123,14 @@ describe('mail', () => {
     expect(Buffer.compare(bob.messages()[0] as Uint8Array, large)).toBe(0)
   })
 
-  it('mail: send() fails if the peer has no mailbox', async () => {
+  it('send() fails if the peer has no mailbox', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
     await carol.close()
     expect(await codeOf(alice.mail.send('hello', { to: carol.id }))).toBe('peer-unreachable')
     expect(alice.status()?.outbox).toBe(0)
   })
 
-  it('mail: send() fails if the sender has no identity, and the error says so', async () => {
+  it('send() fails if the sender has no identity, and the error says so', async () => {
     const to = await awayPeer('bob')
     const carol = await openClient(edge.url)
     await expect(carol.channel('mail').send('hello', { to })).rejects.toMatchObject({
@@ -140,7 +140,7 @@ describe('mail', () => {
     expect(reportOf(carol).mail).toBeUndefined()
   })
 
-  it('mail: ttlMs sets how long the mailbox keeps a message, and timeoutMs does not', async () => {
+  it('ttlMs sets how long the mailbox keeps a message, and timeoutMs does not', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
@@ -151,7 +151,7 @@ describe('mail', () => {
     await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
   })
 
-  it('mail: a message whose send() timed out is still delivered, and its receipt has the id of the error', async () => {
+  it('a message whose send() timed out is still delivered, and its receipt has the id of the error', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const error = await alice.mail.send('late', { to, timeoutMs: 1 }).catch((error) => error)
@@ -161,13 +161,13 @@ describe('mail', () => {
     expect(bob.messages()).toEqual(['late'])
   })
 
-  it('mail: a message that fails after its send() timed out gets a failed receipt', async () => {
+  it('a message that fails after its send() timed out gets a failed receipt', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
     const error = await alice.mail.send('hello', { to: carol.id, timeoutMs: 1 }).catch((error) => error)
     await expect.poll(() => alice.receipts).toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
   })
 
-  it('mail: an aborted message does not arrive', async () => {
+  it('an aborted message does not arrive', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const abort = new AbortController()
@@ -179,7 +179,7 @@ describe('mail', () => {
     await expect.poll(bob.messages).toEqual(['yes'])
   })
 
-  it('mail: a message that was not sent when its sender closed is sent once when the sender connects again', async () => {
+  it('a message that was not sent when its sender closed is sent once when the sender connects again', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const sending = codeOf(alice.mail.send('soon', { to }))
@@ -193,7 +193,7 @@ describe('mail', () => {
     expect(bob.messages()).toEqual(['soon'])
   })
 
-  it('mail: a message that was not handled when its client closed arrives again, until it is handled', async () => {
+  it('a message that was not handled when its client closed arrives again, until it is handled', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     await alice.mail.send('important', { to })
@@ -214,7 +214,7 @@ describe('mail', () => {
     await expect.poll(third.messages).toEqual(['the next'])
   })
 
-  it('mail: takes the link while the peer is online, and the mailbox after the peer has left', async () => {
+  it('takes the link while the peer is online, and the mailbox after the peer has left', async () => {
     const [alice, bob] = [await open('alice'), await open('bob')]
     await hasMailbox(bob)
     const name = newRoom()
@@ -230,7 +230,7 @@ describe('mail', () => {
     await expect.poll(() => again.received).toEqual([{ message: 'by mail', from: alice.id, ...second }])
   })
 
-  it('mail: reaches all tabs of an identity, and any of them can send it', async () => {
+  it('reaches all tabs of an identity, and any of them can send it', async () => {
     const to = await awayPeer('bob')
     const first = await open('alice')
     await hasMailbox(first)
@@ -246,7 +246,7 @@ describe('mail', () => {
     expect((await second.mail.send('still here', { to })).via).toBe('mailbox')
   })
 
-  it('mail: a message that no tab has handled stays stored when the tab with the mailbox closes', async () => {
+  it('a message that no tab has handled stays stored when the tab with the mailbox closes', async () => {
     const [alice, first] = [await open('alice'), await open('bob')]
     await hasMailbox(first)
     const second = await open('bob')

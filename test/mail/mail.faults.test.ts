@@ -1,5 +1,5 @@
-// Clients that send each other mail are killed at random, and so is the edge. Each message arrives in order, and once. Only one that a
-// killed client was handling may come again.
+// Clients that exchange mail are killed at random, and so is the edge. Each message must arrive in order and
+// once, except that one which a killed client was handling may be delivered again.
 
 import { expect, it } from 'vitest'
 import { killPeople } from './kills.ts'
@@ -7,7 +7,7 @@ import { killPeople } from './kills.ts'
 // It takes ten seconds, and several times as long on a busy machine.
 const timeout = 240_000
 
-it('mail: survives kills of clients and of the edge, and arrives in order and once', {
+it('mail survives kills of clients and of the edge, and arrives in order and once', {
   timeout,
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)

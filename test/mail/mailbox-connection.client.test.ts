@@ -1,15 +1,16 @@
-// The mailbox socket with a real edge. Each envelope arrives once, and is deleted when it is acknowledged. The newest
-// device gets the mailbox.
+// The mailbox socket against a real edge. Each envelope arrives once and is deleted when acknowledged, and
+// the newest connection takes over the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { Edges } from '../../client/core/edge/edges.ts'
 import { type EdgeAccess, edgeDirectory } from '../../client/core/host/edge-directory.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
-import { MailboxConnection } from '../../client/mail/mailbox-connection.ts'
+import type { FeatureSocket } from '../../client/core/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
-import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client/types.ts'
+import { encodePutRequest, mailSubprotocols } from '../../protocol/mail/frames.ts'
+import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import { MailboxClient } from '../../protocol/mail/mailbox-client.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner } from './participants.ts'
 
@@ -21,37 +22,44 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-const homes: Home[] = []
+const owners: Owner[] = []
 afterEach(() => {
-  for (const ownerSocket of homes.splice(0)) ownerSocket.host.dispatch({ kind: 'close' })
+  for (const ownerSocket of owners.splice(0)) ownerSocket.socket.close()
 })
 
-class Home {
+class Owner {
   readonly envelopes: ReceivedEnvelope[] = []
-  readonly told: string[] = []
+  readonly events: string[] = []
   readonly edges: Edges
-  readonly host: MailboxConnection
+  readonly socket: FeatureSocket
+  readonly client: MailboxClient
 
   constructor({ key, id: bytes, text: id, network }: MailOwner) {
     const [session, sessionSecret] = [suite.random(16), suite.random(16)]
     const identity = { id, bytes, key, session, sessionSecret, connectionId: toBase64url(session) }
     this.edges = new Edges([new URL(edge.url)], { network, identity, suite, storage: memoryStorage() })
-    const tell = (what: string) => void this.told.push(what)
+    const record = (what: string) => void this.events.push(what)
     const { named } = edgeDirectory(this.edges)
-    this.host = new MailboxConnection(`v1/mailboxes/${id}`, named[0] as EdgeAccess, {
-      ready: (stored, prekeysLeft) => tell(`ready ${stored} ${prekeysLeft}`),
-      received: (envelopes) => this.envelopes.push(...envelopes),
-      prekeysLeft: (left) => tell(`prekeysLeft ${left}`),
-      interrupted: () => tell('interrupted'),
-      dropped: (reason) => tell(`drop ${reason}`),
-      ended: (reason) => tell(`ended ${reason}`),
+    this.socket = (named[0] as EdgeAccess).createSocket({
+      path: `v1/mailboxes/${id}`,
+      subprotocols: (pass) => mailSubprotocols(this.client.connecting(), pass),
+      received: (bytes) => this.client.receive(bytes),
+      lost: () => record('interrupted'),
+      ended: (_, reason) => record(`ended ${reason}`),
     })
-    homes.push(this)
-    this.host.dispatch({ kind: 'start' })
+    this.client = new MailboxClient(this.socket, {
+      ready: (stored, prekeysLeft) => record(`ready ${stored} ${prekeysLeft}`),
+      received: (envelopes) => this.envelopes.push(...envelopes),
+      prekeysLeft: (left) => record(`prekeysLeft ${left}`),
+
+      dropped: (reason) => record(`drop ${reason}`),
+    })
+    owners.push(this)
+    this.socket.start()
   }
 }
 
-async function setAccess(owner: MailOwner, ownerSocket: Home): Promise<void> {
+async function setAccess(owner: MailOwner, ownerSocket: Owner): Promise<void> {
   const response = await fetch(mailboxUrl(owner, '/access'), {
     method: 'PUT',
     headers: {
@@ -76,22 +84,23 @@ const mailboxUrl = ({ text, network }: MailOwner, rest: string) =>
   new URL(`v1/mailboxes/${text}${rest}?network=${network}`, edge.url)
 
 describe('mailbox client with a real edge', () => {
-  it('mailbox client: gets each envelope once, and the next device gets only those that were not acknowledged', async () => {
+  it('gets each envelope once, and the next device gets only those that were not acknowledged', async () => {
     const owner = await newOwner()
-    const ownerSocket = new Home(owner)
-    await expect.poll(() => ownerSocket.told, { timeout: 20_000 }).toEqual(['ready 0 0'])
+    const ownerSocket = new Owner(owner)
+    await expect.poll(() => ownerSocket.events, { timeout: 20_000 }).toEqual(['ready 0 0'])
     await setAccess(owner, ownerSocket)
     const envelopes = [await put(owner), await put(owner), await put(owner)]
     await expect.poll(() => ownerSocket.envelopes.length).toBe(3)
     expect(ownerSocket.envelopes.map(({ envelope }) => envelope)).toEqual(envelopes)
-    for (const { id } of ownerSocket.envelopes.slice(0, 2))
-      ownerSocket.host.dispatch({ kind: 'ack', ids: [id.slice()] })
-    expect(ownerSocket.host.status).toEqual({ state: 'joined', envelopes: 1, bytes: 4_096 })
-    const another = new Home(owner)
+    ownerSocket.client.ack(ownerSocket.envelopes.slice(0, 2).map(({ id }) => id))
+    ownerSocket.client.flush()
+    expect(ownerSocket.client.envelopes).toMatchObject({ heldEnvelopes: 1, heldBytes: 4_096 })
+
+    const another = new Owner(owner)
     await expect.poll(() => another.envelopes.length, { timeout: 20_000 }).toBe(1)
     expect(another.envelopes[0]?.envelope).toEqual(envelopes[2])
-    expect(another.told).toEqual(['ready 1 0'])
-    await expect.poll(() => ownerSocket.told.at(-1)).toBe('ended superseded')
-    expect(another.told).toEqual(['ready 1 0'])
+    expect(another.events).toEqual(['ready 1 0'])
+    await expect.poll(() => ownerSocket.events.at(-1)).toBe('ended superseded')
+    expect(another.events).toEqual(['ready 1 0'])
   }, 60_000)
 })

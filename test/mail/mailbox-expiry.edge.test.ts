@@ -35,7 +35,7 @@ async function opened(): Promise<MailOwner> {
   return owner
 }
 
-it('abandoned mailbox: is deleted with its metrics, and its owner can open it again', async () => {
+it('abandoned mailbox is deleted with its metrics, and its owner can open it again', async () => {
   const owner = await opened()
   await abandon(owner)
   expect(await onDisk(owner.id)).toMatchObject({ tables: [], alarmMs: null })
@@ -47,7 +47,7 @@ it('abandoned mailbox: is deleted with its metrics, and its owner can open it ag
   await expect.poll(() => entries(owner), WAIT).toBe(1)
 })
 
-it('abandoned mailbox: stays until its last envelope has expired', async () => {
+it('abandoned mailbox stays until its last envelope has expired', async () => {
   const owner = await opened()
   await put(owner, await contactPut(owner))
   await abandon(owner)
@@ -58,7 +58,7 @@ it('abandoned mailbox: stays until its last envelope has expired', async () => {
   expect([(await onDisk(owner.id)).tables, await entries(owner)]).toEqual([[], 0])
 })
 
-it('mailbox expiry: is postponed if the owner is connected or has read over HTTP', async () => {
+it('mailbox expiry is postponed if the owner is connected or has read over HTTP', async () => {
   const [connected, reading] = [await opened(), await opened()]
   await (await MailSocket.owner(connected)).next('ready')
   await abandon(connected)
@@ -69,7 +69,7 @@ it('mailbox expiry: is postponed if the owner is connected or has read over HTTP
     expect((await onDisk(id)).alarmMs).toBeGreaterThan(Date.now() + MAILBOX_ABANDONED_MS)
 })
 
-it('abandoned mailbox: keeps the device list while another device has a mailbox', async () => {
+it('abandoned mailbox keeps the device list while another device has a mailbox', async () => {
   const owner = await opened()
   const init = {
     method: 'PUT',

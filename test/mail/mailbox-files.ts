@@ -19,7 +19,7 @@ export interface EnvelopeOnDisk {
 
 export interface MailboxFiles {
   readonly envelopes: ReadonlyMap<string, EnvelopeOnDisk>
-  /** Errors within the files. */
+  /** Inconsistencies found in the files. */
   readonly faults: readonly string[]
 }
 
@@ -59,7 +59,7 @@ function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDis
       const text = toBase64url(id)
       const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
       if (!digest.equals(id) || bytes !== envelope.length)
-        faults.push(`${mailbox}: envelope ${seq} of row ${place} is not what it says`)
+        faults.push(`${mailbox}: envelope ${seq} in row ${place} does not match its metadata`)
       if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
       found.set(text, { mailbox, seq, priority, bytes })
     }

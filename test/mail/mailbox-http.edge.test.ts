@@ -33,7 +33,7 @@ async function openOwner(network?: string) {
 const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array<ArrayBuffer>
 
 describe('envelopes over HTTP', () => {
-  it('mailbox: stores an envelope of a contact, and deletes it after its owner acknowledges it', async () => {
+  it('mailbox stores an envelope of a contact, and deletes it after its owner acknowledges it', async () => {
     const owner = await openOwner()
     const envelope = newEnvelope()
     const request = await contactPut(owner, { envelope, priority: 'high' })
@@ -57,7 +57,7 @@ describe('envelopes over HTTP', () => {
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
-  it('mailbox: recognizes an envelope that is sent again, even after its owner acknowledged it', async () => {
+  it('mailbox recognizes an envelope that is sent again, even after its owner acknowledged it', async () => {
     const owner = await openOwner()
     const request = await contactPut(owner)
     const first = await put(owner, request)
@@ -69,7 +69,7 @@ describe('envelopes over HTTP', () => {
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
-  it('mailbox: returns envelopes in pages, the urgent ones more often, and deletes several at once', async () => {
+  it('returns envelopes in pages by weighted priority, and deletes several at once', async () => {
     const owner = await openOwner()
     const priorities = ['low', 'normal', 'critical', 'high', 'critical'] as const
     for (const priority of priorities) await put(owner, await contactPut(owner, { priority }))
@@ -84,7 +84,7 @@ describe('envelopes over HTTP', () => {
     expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({ deleted: 5 })
   })
 
-  it('mailbox: stores and returns an envelope of 256 KiB', async () => {
+  it('mailbox stores and returns an envelope of 256 KiB', async () => {
     const owner = await openOwner()
     const envelope = newEnvelope(256 * KIB)
     expect((await put(owner, await contactPut(owner, { envelope }))).status).toBe(201)
@@ -92,7 +92,7 @@ describe('envelopes over HTTP', () => {
     expect(bytesIn(message?.envelope)).toEqual(envelope)
   })
 
-  it('mailbox: an unknown sender needs a proof of work for this mailbox and envelope', async () => {
+  it('an unknown sender needs a proof of work for this mailbox and envelope', async () => {
     await deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
       const { body } = await ask(pathOf(owner, '/prekeys'))
@@ -119,7 +119,7 @@ describe('envelopes over HTTP', () => {
 })
 
 describe('refused requests', () => {
-  it('mailbox: refuses an access proof for another key, day, mailbox or envelope', async () => {
+  it('mailbox refuses an access proof for another key, day, mailbox or envelope', async () => {
     const [owner, other] = [await openOwner(), await openOwner()]
     const request = await contactPut(owner)
     const { envelope } = request
@@ -133,7 +133,7 @@ describe('refused requests', () => {
     expect((await onDisk(owner.id)).envelopes + (await onDisk(other.id)).envelopes).toBe(0)
   })
 
-  it('mailbox: before its owner opened it, refuses envelopes and stores nothing', async () => {
+  it('refuses envelopes and stores nothing before its owner has opened it', async () => {
     const nobody = await newOwner()
     const { status, body } = await put(nobody, await contactPut(nobody))
     expect([status, body.error.code]).toEqual([404, 'no-such-mailbox'])
@@ -144,7 +144,7 @@ describe('refused requests', () => {
     expect(untouched).toMatchObject({ tables: [], alarmMs: null })
   })
 
-  it("mailbox: refuses to read, acknowledge, publish or change settings without the owner's pass", async () => {
+  it("mailbox refuses to read, acknowledge, publish or change settings without the owner's pass", async () => {
     const [owner, other] = [await openOwner(), await openOwner('elsewhere')]
     const mine = await contactPut(owner)
     await put(owner, mine)
@@ -175,7 +175,7 @@ describe('refused requests', () => {
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
   })
 
-  it('mailbox: keeps an envelope that another owner acknowledges', async () => {
+  it('ignores an acknowledgement from the owner of another mailbox', async () => {
     const [owner, other] = [await openOwner(), await openOwner()]
     const request = await contactPut(owner)
     await put(owner, request)
@@ -186,7 +186,7 @@ describe('refused requests', () => {
 })
 
 describe('networks', () => {
-  it('mailbox: one key has a separate mailbox in each network', async () => {
+  it('one key has a separate mailbox in each network', async () => {
     const here = await openOwner('here')
     const there = { ...here, network: 'there' }
     const request = await contactPut(here)
@@ -199,7 +199,7 @@ describe('networks', () => {
 })
 
 describe('invalid requests', () => {
-  it('mailbox: refuses each invalid request with an error code', async () => {
+  it('mailbox refuses each invalid request with an error code', async () => {
     const owner = await openOwner()
     const { text } = owner
     const at = `/v1/mailboxes/${text}`
@@ -251,7 +251,7 @@ describe('invalid requests', () => {
     expect((await post(owner, good)).status).toBe(201)
   })
 
-  it('mailbox: answers a preflight request of any origin', async () => {
+  it('mailbox answers a preflight request of any origin', async () => {
     const { text } = await newOwner()
     const headers = {
       Origin: 'https://app.example',
@@ -268,7 +268,7 @@ describe('invalid requests', () => {
 })
 
 describe('prekeys over HTTP', () => {
-  it('prekeys: each one-time prekey is given out once, even if the owner publishes them again', async () => {
+  it('each one-time prekey is given out once, even if the owner publishes them again', async () => {
     const owner = await newOwner()
     const publication = await publicationOf(owner, 3)
     expect((await publishes(owner, publication)).body).toEqual({ oneTime: 3 })
@@ -285,7 +285,7 @@ describe('prekeys over HTTP', () => {
     expect((await draw()).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
-  it('prekeys: a new publication replaces the one of another device, whose prekeys this device cannot use', async () => {
+  it('a new publication replaces the one of another device, whose prekeys this device cannot use', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 3))
     const next = await publicationOf(owner, 2)
@@ -294,7 +294,7 @@ describe('prekeys over HTTP', () => {
     expect(bytesIn(body.bundle).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
-  it('prekeys: a request for the challenge alone uses no prekey', async () => {
+  it('a request for the challenge alone uses no prekey', async () => {
     const owner = await newOwner()
     const only = () => ask(pathOf(owner, '/prekeys').concat('&challenge=only'))
     expect((await only()).status).toBe(404)
@@ -312,7 +312,7 @@ describe('prekeys over HTTP', () => {
     expect([other.status, other.body.error.code]).toEqual([400, 'malformed'])
   })
 
-  it('prekeys: are not used up by a client that asks again and again', async () => {
+  it('are not used up by a client that asks again and again', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
     const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => ask(pathOf(owner, '/prekeys')))
@@ -321,7 +321,7 @@ describe('prekeys over HTTP', () => {
     expect(drawn).toBe(MAILBOX_FREE_DRAWS)
   })
 
-  it('prekeys: a publication that is altered, forged or of another peer is refused', async () => {
+  it('a publication that is altered, forged or of another peer is refused', async () => {
     const [owner, other] = [await newOwner(), await newOwner()]
     const publication = await publicationOf(owner, 2)
     const touched = (at: number) => {

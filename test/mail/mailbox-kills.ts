@@ -1,6 +1,6 @@
-// Sends messages to mailboxes while the edge is killed again and again. After each kill, compares the files on disk
-// with the edge's answers. `npm test` kills a few times (mailbox.faults.test.ts). `npm run test:long -- mail --kills
-// 200` kills as often as you like.
+// Sends messages to mailboxes while the edge is killed repeatedly. After each kill, the files on disk are
+// compared with the edge's responses. `npm test` kills a few times (mailbox.faults.test.ts), and `npm run
+// test:long -- mail --kills 200` any number of times.
 
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -31,13 +31,13 @@ const CALM_MS = 500
 const CALM_ENVELOPES = 60
 const CALM_ENVELOPES_MS_MAX = 5_000
 /**
- * Share of the kills before which the senders pause. The mailboxes are then almost empty, and sequence numbers begin
- * again.
+ * The fraction of kills before which the senders pause. That leaves the mailboxes almost empty, so sequence
+ * numbers get reused.
  */
 const LULLS = 1 / 3
 const LULL_MS = 600
-/** The statistics of an idle network are complete after its registries have asked once or twice. */
-const FIGURES_MS_MAX = 20_000
+/** How long the statistics of an idle network may take to settle. */
+const STATS_MS_MAX = 20_000
 /** One in this many kills comes while the edge is starting. */
 const KILLS_AT_START = 8
 
@@ -67,14 +67,14 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
         traffic.pause(true)
         await sleep(random() * LULL_MS)
       }
-      ledger.life++
+      ledger.run++
       await edge.kill()
       look()
       traffic.pause(false)
       if (random() < 1 / KILLS_AT_START) {
         edge.spawn()
         await sleep(random() * 200)
-        ledger.life++
+        ledger.run++
         await edge.kill()
       }
       await edge.up()
@@ -82,15 +82,16 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
         print?.(`${kill} kills: ${JSON.stringify(ledger.counts)}, ${ledger.faults.length} faults`)
     }
     await traffic.rest()
-    const figures = await figuresOf(edge.url)
-    ledger.life++
+    const figures = await statsOf(edge.url)
+    ledger.run++
     await edge.kill()
     const left = look()
     for (const fault of faultsOf(figures, ledger, left.size)) ledger.fault(fault)
     // If its connection broke, a put may be stored after its envelope was sent again and acknowledged. The ledger knows
     // which.
     for (const id of left.keys())
-      if (ledger.envelopes.get(id)?.taken !== true) ledger.fault(`${id} is on disk when all were taken`)
+      if (ledger.envelopes.get(id)?.taken !== true)
+        ledger.fault(`${id} is still on disk after everything was acknowledged`)
     return { faults: ledger.faults, counts: { kills, cuts, ...ledger.counts, envelopesOnDisk } }
   } finally {
     await proxy.close()
@@ -98,16 +99,16 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
   }
 }
 
-interface Figures {
+interface Stats {
   readonly mailboxes: number
   readonly total: Readonly<Record<'depth' | 'accepted' | 'acknowledged' | 'expired', number>>
 }
 
 /** Returns the statistics once they have stopped changing, when all mailboxes have reported. */
-async function figuresOf(url: string): Promise<Figures> {
-  const untilMs = performance.now() + FIGURES_MS_MAX
+async function statsOf(url: string): Promise<Stats> {
+  const untilMs = performance.now() + STATS_MS_MAX
   for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
-    const figures = (await (await fetch(`${url}/network/queue/stats`)).json()) as Figures
+    const figures = (await (await fetch(`${url}/network/queue/stats`)).json()) as Stats
     if (JSON.stringify(figures.total) === before || performance.now() > untilMs) return figures
     before = JSON.stringify(figures.total)
   }
@@ -115,21 +116,25 @@ async function figuresOf(url: string): Promise<Figures> {
 
 /** Compares the statistics with the ledger. An envelope that is stored again after its deletion counts twice. */
 function faultsOf(
-  { mailboxes, total }: Figures,
+  { mailboxes, total }: Stats,
   { envelopes, counts }: Ledger,
   left: number,
 ): readonly string[] {
   const wrong = [
     mailboxes !== OWNERS && `${mailboxes} mailboxes are counted`,
     total.depth !== left && `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
-    total.accepted !== total.acknowledged + total.expired + left && 'not all that came went, or waits',
+    total.accepted !== total.acknowledged + total.expired + left &&
+      'accepted is not acknowledged + expired + waiting',
     total.accepted < envelopes.size && `${total.accepted} envelopes are counted of ${envelopes.size}`,
     total.accepted > counts.attempts && `${total.accepted} envelopes are counted of ${counts.attempts} puts`,
   ]
   return wrong.filter((each) => each !== false)
 }
 
-/** Waits until a random moment. Most depend on the number of answers, so that a slow machine is killed at work too. */
+/**
+ * Waits for a random moment. It usually depends on the number of responses, so that even a slow machine is
+ * killed while busy.
+ */
 async function calm({ counts }: Ledger, random: () => number): Promise<void> {
   const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_ENVELOPES_MS_MAX]
   const until = counts.answered + random() * CALM_ENVELOPES

@@ -37,7 +37,7 @@ const probe = (owner: MailOwner) =>
   runInDurableObject(mailboxObject(owner.id, owner.network), (object) => (object as RelayMailbox).probe())
 
 describe('mailbox owner', () => {
-  it('mailbox owner: gets the stored envelopes, and new ones at once', async () => {
+  it('gets the stored envelopes, and new ones at once', async () => {
     const owner = await openOwner()
     await put(owner, await contactPut(owner, { priority: 'low' }))
     const ownerSocket = await MailSocket.owner(owner)
@@ -53,14 +53,14 @@ describe('mailbox owner', () => {
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
-  it('mailbox owner: opens the mailbox by connecting', async () => {
+  it('opens the mailbox by connecting', async () => {
     const owner = await newOwner()
     const ownerSocket = await MailSocket.owner(owner)
     await ownerSocket.next('ready')
     expect(await probe(owner)).toMatchObject({ opened: true, sockets: 1 })
   })
 
-  it('mailbox owner: gets no more than its window holds until it acknowledges some', async () => {
+  it('gets no more than its window holds until it acknowledges some', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 3 })
     for (const request of await putRequests(owner, 7)) await put(owner, request)
@@ -80,7 +80,7 @@ describe('mailbox owner', () => {
     expect(bytes.of('envelope').length).toBe(2)
   })
 
-  it('mailbox owner: with its cursor, gets only envelopes that were not sent before, and without it, gets all', async () => {
+  it('resumes after its cursor, and gets everything without one', async () => {
     const owner = await openOwner()
     const first = await MailSocket.owner(owner)
     for (const frame of await putRequests(owner, 4)) await put(owner, frame)
@@ -100,7 +100,7 @@ describe('mailbox owner', () => {
     expect((await later.all('envelope', 4)).length).toBe(4)
   })
 
-  it('mailbox owner: a second socket takes over, and the first is closed as superseded', async () => {
+  it('a second socket takes over, and the first is closed as superseded', async () => {
     const owner = await openOwner()
     const before = await MailSocket.owner(owner)
     await before.next('ready')
@@ -113,7 +113,7 @@ describe('mailbox owner', () => {
     expect(before.of('envelope')).toEqual([])
   })
 
-  it('mailbox owner: reads and acknowledges the same envelopes over the socket and over HTTP', async () => {
+  it('reads and acknowledges the same envelopes over the socket and over HTTP', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 1 })
     for (const frame of await putRequests(owner, 2)) await put(owner, frame)
@@ -124,7 +124,7 @@ describe('mailbox owner', () => {
     await ownerSocket.next('envelope') // the window moved on
   })
 
-  it('mailbox owner: gets a new pass over the socket', async () => {
+  it('gets a new pass over the socket', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner)
     ownerSocket.sendBytes(encode({ kind: 'passWanted' }))
@@ -134,7 +134,7 @@ describe('mailbox owner', () => {
     expect((await ask(pathOf(owner, '/messages'), { headers })).status).toBe(200)
   })
 
-  it('mailbox owner: is notified when few prekeys are left', async () => {
+  it('is notified when few prekeys are left', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, MAILBOX_PREKEYS_LOW + 2))
     const ownerSocket = await MailSocket.owner(owner)
@@ -147,22 +147,22 @@ describe('mailbox owner', () => {
 
   it.each([
     [
-      'a pass of another',
+      "another peer's pass",
       async (owner: MailOwner) => MailSocket.owner({ ...owner, id: (await newOwner()).id }),
       'pass-foreign',
     ],
     [
-      'a pass of another network',
+      'a pass for another network',
       (owner: MailOwner) => MailSocket.owner(owner, {}, { network: 'x' }),
       'pass-foreign',
     ],
     [
-      'a pass not for mail',
+      'a pass without the mail right',
       (owner: MailOwner) => MailSocket.owner(owner, {}, { capabilities: 1 }),
       'pass-foreign',
     ],
     [
-      'a pass that is over',
+      'an expired pass',
       (owner: MailOwner) => MailSocket.owner(owner, {}, { expiresAtMs: 1_000 }),
       'pass-expired',
     ],
@@ -173,7 +173,7 @@ describe('mailbox owner', () => {
       'pass-malformed',
     ],
     [
-      'no hello that is one',
+      'a malformed hello',
       async (owner: MailOwner) =>
         MailSocket.offering(pathOf(owner), [
           SUBPROTOCOL,
@@ -184,7 +184,7 @@ describe('mailbox owner', () => {
     ],
     ['no hello', (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL]), 'pass-malformed'],
     ['no mailbox', () => MailSocket.offering('/v1/mailboxes/none', [SUBPROTOCOL]), 'bad-request'],
-  ])('mailbox: refuses an owner with %s, and stores nothing', async (_, opens, code) => {
+  ])('refuses an owner with %s, and stores nothing', async (_, opens, code) => {
     const owner = await newOwner()
     const socket = await opens(owner)
     expect(await socket.next('refusal')).toMatchObject({ code })
@@ -194,7 +194,7 @@ describe('mailbox owner', () => {
 })
 
 describe('mailbox that sleeps', () => {
-  it('sleeping mailbox: continues between any two frames as if it had not slept', async () => {
+  it('behaves the same when it hibernates between any two frames', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 2 })
@@ -220,7 +220,7 @@ describe('mailbox that sleeps', () => {
     expect(ownerSocket.pongs).toBe(1)
   })
 
-  it('sleeping mailbox: an owner that disconnects and reconnects gets new envelopes', async () => {
+  it('an owner that disconnects and reconnects gets new envelopes', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
     let ownerSocket = await MailSocket.owner(owner)
@@ -238,7 +238,7 @@ describe('mailbox that sleeps', () => {
     }
   })
 
-  it('sleeping mailbox: wakes up when an envelope expires, and deletes it', async () => {
+  it('wakes up when an envelope expires, and deletes it', async () => {
     const owner = await openOwner()
     const before = Date.now()
     await put(owner, await contactPut(owner, { ttlS: 60 }))
@@ -254,7 +254,7 @@ describe('mailbox that sleeps', () => {
     expect(after.alarmMs).toBeGreaterThan(before + 8_000_000)
   })
 
-  it('mailbox alarm: is set only if it is earlier than the pending one', async () => {
+  it('mailbox alarm is set only if it is earlier than the pending one', async () => {
     const owner = await openOwner()
     await put(owner, await contactPut(owner, { ttlS: 600 }))
     const { alarmMs } = await onDisk(owner.id)
@@ -265,7 +265,7 @@ describe('mailbox that sleeps', () => {
     expect((await onDisk(owner.id)).alarmMs).toBeLessThan(alarmMs ?? 0)
     expect((await onDisk(owner.id)).alarmMs).toBeGreaterThan(Date.now() + 200_000)
   })
-  it('mailbox alarm: stays if it is too early, because moving it writes a row', async () => {
+  it('is left in place if it is too early, because moving it writes a row', async () => {
     const owner = await openOwner()
     const early = await contactPut(owner, { ttlS: 600 })
     await put(owner, early)

@@ -19,10 +19,10 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   expect(counts.answeredKnown).toBeGreaterThan(0)
 }
 
-it('mailbox: loses no envelope when its edge is killed', { timeout }, () =>
+it('mailbox loses no envelope when its edge is killed', { timeout }, () =>
   survives({ kills: 6, cutsPerKill: 0 }),
 )
 
-it('mailbox: loses no envelope when connections break in the middle of frames', { timeout }, () =>
+it('mailbox loses no envelope when connections break in the middle of frames', { timeout }, () =>
   survives({ kills: 1, cutsPerKill: 8 }),
 )

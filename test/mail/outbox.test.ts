@@ -41,7 +41,7 @@ function wordsOf(effect: OutboxEffect): string {
 }
 
 describe('outbox: messages for a mailbox', () => {
-  it('outbox: stores a message, seals and sends it, and deletes it', () => {
+  it('stores a message, seals and sends it, and deletes it', () => {
     const { give, machine } = outbox()
     expect(give({ kind: 'add', item: item('a') })).toEqual(['keep a', 'seal a'])
     expect(give({ kind: 'sealed', id: 'a', envelopes: 2 })).toEqual(['put a 0'])
@@ -51,13 +51,13 @@ describe('outbox: messages for a mailbox', () => {
     expect(machine.wakeAtMs).toBeUndefined()
   })
 
-  it('outbox: continues a message from before a restart, and does not store it again', () => {
+  it('continues a message from before a restart, and does not store it again', () => {
     const { give } = outbox()
     const left = item('a', 'bob', { sealed: { envelopes: 3, stored: 1 } })
     expect(give({ kind: 'add', item: left, persisted: true })).toEqual(['put a 1'])
   })
 
-  it('outbox: a message fails when its time is over, in any state', () => {
+  it('fails a message when it expires, in any state', () => {
     const { give, machine } = outbox()
     give({ kind: 'add', item: item('a', 'bob', { expiresAtMs: 1_000 }) })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -69,13 +69,13 @@ describe('outbox: messages for a mailbox', () => {
 })
 
 describe('outbox: messages that a link is sending', () => {
-  it('outbox: does not store a message if the link is quick', () => {
+  it('does not store a message if the link is quick', () => {
     const { give } = outbox()
     expect(give({ kind: 'add', item: item('a'), held: true })).toEqual([])
     expect(give({ kind: 'cancel', id: 'a' }, MAIL_PERSIST_AFTER_MS - 1)).toEqual(['forget a'])
   })
 
-  it('outbox: stores a message if the link is slow, and sends it to the mailbox if the link fails', () => {
+  it('stores a message if the link is slow, and sends it to the mailbox if the link fails', () => {
     const { give, machine } = outbox()
     give({ kind: 'add', item: item('a'), held: true })
     give({ kind: 'add', item: item('b'), held: true })
@@ -87,7 +87,7 @@ describe('outbox: messages that a link is sending', () => {
 })
 
 describe('outbox: a page that may close at any moment', () => {
-  it('outbox: stores the messages of links at once, and only once', () => {
+  it('stores the messages held by links immediately, and only once', () => {
     const { give } = outbox()
     give({ kind: 'add', item: item('a'), held: true })
     give({ kind: 'add', item: item('b', 'carol'), held: true })
@@ -98,7 +98,7 @@ describe('outbox: a page that may close at any moment', () => {
 })
 
 describe('outbox: order of messages', () => {
-  it('outbox: keeps the order for each peer and priority, and does not delay other messages', () => {
+  it('keeps the order for each peer and priority, and does not delay other messages', () => {
     const { give } = outbox()
     expect(give({ kind: 'add', item: item('a') })).toContain('seal a')
     expect(give({ kind: 'add', item: item('b') })).not.toContain('seal b')
@@ -108,7 +108,7 @@ describe('outbox: order of messages', () => {
     expect(give({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a', 'seal b'])
   })
 
-  it('outbox: a message waits for an earlier one that will be tried again', () => {
+  it('a message waits for an earlier one that will be tried again', () => {
     const { give, machine } = outbox()
     give({ kind: 'add', item: item('a') })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -118,7 +118,7 @@ describe('outbox: order of messages', () => {
     expect(give({ kind: 'wake' }, 5_000)).toEqual(['put a 0'])
   })
 
-  it('outbox: sets no timer for a message that waits for another one, or for a free slot', () => {
+  it('sets no timer for a message that waits for another one, or for a free slot', () => {
     const { give, machine } = outbox()
     const failsOnce = (id: string, to: string) => {
       give({ kind: 'add', item: item(id, to) })
@@ -137,7 +137,7 @@ describe('outbox: order of messages', () => {
     expect(machine.wakeAtMs).toBe(FAR_MS)
   })
 
-  it('outbox: sends a limited number of messages at once', () => {
+  it('sends a limited number of messages at once', () => {
     const { give } = outbox()
     let sealing = 0
     for (let i = 0; i < 2 * MAIL_PUTS_MAX; i++)
@@ -157,11 +157,11 @@ describe('outbox: refusals', () => {
     return { words, left: machine.size }
   }
 
-  it.each(['unreachable', 'rate-limited', 'internal'] as const)('outbox: waits after %s', (reason) => {
+  it.each(['unreachable', 'rate-limited', 'internal'] as const)('waits after %s', (reason) => {
     expect(refused(reason)).toEqual({ words: [], left: 1 })
   })
   it.each(['bad-access', 'bad-proof-of-work', 'stale-proof-of-work'] as const)(
-    'outbox: a new proof after %s',
+    'retries with a new proof after %s',
     (reason) => {
       expect(refused(reason)).toEqual({ words: ['put a 0'], left: 1 })
     },
@@ -173,11 +173,11 @@ describe('outbox: refusals', () => {
     ['blocked', 'refused'],
     ['malformed', 'refused'],
     ['too-large', 'refused'],
-  ] as const)('outbox: after %s, the message fails as %s', (reason, why) => {
+  ] as const)('after %s, the message fails as %s', (reason, why) => {
     expect(refused(reason)).toEqual({ words: [`failed a: ${why}`, 'forget a'], left: 0 })
   })
 
-  it('outbox: keeps receipts that a quota refused, and sends them again', () => {
+  it('keeps receipts that a quota refused, and sends them again', () => {
     const { give } = outbox()
     give({ kind: 'add', item: item('a', 'bob', { isReceipt: true }) })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -185,7 +185,7 @@ describe('outbox: refusals', () => {
     expect(give({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
-  it('outbox: waits for the requested time, up to a maximum', () => {
+  it('waits for the requested time, up to a maximum', () => {
     const { give, machine } = outbox()
     give({ kind: 'add', item: item('a') })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -194,7 +194,7 @@ describe('outbox: refusals', () => {
     expect(give({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
-  it('outbox: a message fails after several refused proofs', () => {
+  it('a message fails after several refused proofs', () => {
     const { give } = outbox()
     give({ kind: 'add', item: item('a') })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -204,7 +204,7 @@ describe('outbox: refusals', () => {
     expect(words).toEqual(['failed a: refused', 'forget a'])
   })
 
-  it('outbox: if the edge was unreachable, sends again as soon as the network changes', () => {
+  it('if the edge was unreachable, sends again as soon as the network changes', () => {
     const { give } = outbox()
     give({ kind: 'add', item: item('a') })
     give({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -244,7 +244,7 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
 )
 
 describe('outbox: random events', () => {
-  it('outbox: each message has one outcome, is deleted once, and ends after some time', () => {
+  it('gives each message exactly one outcome and one deletion, in bounded time', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(anyInput, fc.integer({ min: 0, max: 2_000 })), { maxLength: 60 }),

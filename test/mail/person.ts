@@ -1,7 +1,7 @@
-// A process with an identity that may be killed at any moment. It sends its peers numbers by mail, and prints a line before and after
-// each step.
+// A client process that may be killed at any moment. It mails numbers to its peers, and prints a line before
+// and after each step.
 //
-//   node test/mail/person.ts <url> <directory> <name> <{ peer's id: the number to begin with }>
+//   node test/mail/person.ts <url> <directory> <name> <{ peer id: first number }>
 
 import { writeSync } from 'node:fs'
 import { connect } from '../support/relay-client.ts'

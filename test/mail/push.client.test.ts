@@ -51,7 +51,7 @@ async function subscribed(name: string) {
   return peer
 }
 
-it('push: is sent once while the owner is away, without content, and signed by the key of the subscription', async () => {
+it("sends one empty push while the owner is offline, signed with the subscription's key", async () => {
   const [ada, bob, eve] = [await person('ada'), await subscribed('bob'), await subscribed('eve')]
   await ada.mail.send('while the page is open', { to: bob.id })
   await expect.poll(() => bob.messages()).toHaveLength(1)
@@ -83,7 +83,7 @@ it('push: is sent once while the owner is away, without content, and signed by t
   expect(pushes('eve')).toEqual([])
 })
 
-it('enablePush(): refuses other servers, the mailbox of another peer, and a client without an identity', async () => {
+it('enablePush() refuses other servers, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]
   await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toThrow(
     'add it to PUSH_SERVICES',
@@ -93,7 +93,7 @@ it('enablePush(): refuses other servers, the mailbox of another peer, and a clie
   await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow('`identity`')
 })
 
-it('PUSH_SERVICES: a wildcard matches only subdomains', () => {
+it('a wildcard matches only subdomains', () => {
   const origins = [
     'https://a.push.example',
     'https://evilpush.example',
@@ -106,7 +106,7 @@ it('PUSH_SERVICES: a wildcard matches only subdomains', () => {
   ])
 })
 
-it('push: a new endpoint does not end the pause between pushes', async () => {
+it('changing the endpoint does not reset the quiet period between pushes', async () => {
   const [ada, dan, fay] = [await person('ada2'), await subscribed('dan'), await subscribed('fay')]
   const headers = {
     Authorization: `Bearer ${await passFor(parsePeerId(dan.id))}`,

@@ -32,7 +32,7 @@ async function takes(owner: MailOwner, envelope: Uint8Array): Promise<void> {
 }
 
 describe('GET /network/queue/stats', () => {
-  it('mailbox statistics: are zero for an unused network, and reading them stores nothing', async () => {
+  it('mailbox statistics are zero for an unused network, and reading them stores nothing', async () => {
     const body = await stats('silence')
     expect(body).toMatchObject({
       network: 'silence',
@@ -48,7 +48,7 @@ describe('GET /network/queue/stats', () => {
     expect((await ask('/network/queue/stats?network=%20')).status).toBe(400)
   })
 
-  it('mailbox statistics: add up accepted, refused, waiting and acknowledged envelopes of all mailboxes', async () => {
+  it('mailbox statistics add up accepted, refused, waiting and acknowledged envelopes of all mailboxes', async () => {
     const network = 'counted'
     const owners = await Promise.all([1, 2, 3].map(() => newOwner(network)))
     const [one, two, three] = owners as [MailOwner, MailOwner, MailOwner]
@@ -90,7 +90,7 @@ describe('GET /network/queue/stats', () => {
     expect(await stats('elsewhere')).toMatchObject({ mailboxes: 0 })
   })
 
-  it('mailbox statistics: include envelopes that expired while their mailbox slept', async () => {
+  it('mailbox statistics include envelopes that expired while their mailbox slept', async () => {
     const owner = await newOwner('sleepers')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'low' }))
@@ -103,14 +103,14 @@ describe('GET /network/queue/stats', () => {
     expect(priorities).toMatchObject({ low: { depth: 0, expired: 1 } })
   })
 
-  it('mailbox statistics: include a mailbox once it is open, and never one that does not exist', async () => {
+  it('mailbox statistics include a mailbox once it is open, and never one that does not exist', async () => {
     const [owner, nobody] = [await newOwner('opened'), await newOwner('opened')]
     await allows(owner)
     expect((await put(nobody, await contactPut(nobody))).status).toBe(404)
     await reaches('opened', { mailboxes: 1, behind: 0, total: { refused: 0 } })
   })
 
-  it('mailbox statistics: are the same if objects are evicted at any moment', async () => {
+  it('mailbox statistics are the same if objects are evicted at any moment', async () => {
     const random = seeded(1)
     const network = 'sleepless'
     const owners = await Promise.all([1, 2].map(() => newOwner(network)))
@@ -146,7 +146,7 @@ describe('GET /network/queue/stats', () => {
 })
 
 describe('cost of mailbox statistics', () => {
-  it('mailbox statistics: an envelope costs the service one row with a connected owner, and two without', async () => {
+  it('an envelope costs the metrics service one row if the owner is connected, and two otherwise', async () => {
     const owner = await newOwner('priced')
     await allows(owner)
     await reaches('priced', { mailboxes: 1 })
@@ -166,7 +166,7 @@ describe('cost of mailbox statistics', () => {
     expect((await rows()).statements).toBe(1)
   })
 
-  it('mailbox statistics: reuse the sum of many mailboxes for as long as they say, also after hibernation', async () => {
+  it('caches the sum over many mailboxes for the advertised time, even across hibernation', async () => {
     const network = 'many'
     const open = (name: number) =>
       service.report({ kind: 'mailbox', network, name: `${name}` }, { gauges: { 'depth low': 2 } })

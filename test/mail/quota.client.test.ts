@@ -28,7 +28,7 @@ const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
 const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
-  'receipts that a used-up budget refused take a link %s, and so do later messages',
+  'receipts refused by a used-up budget are sent over a link %s, and so are later messages',
   { tags: ['slow'] },
   async (when) => {
     await restoreBudget()

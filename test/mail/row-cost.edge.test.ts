@@ -11,16 +11,16 @@ import { mailboxObject, onDisk } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, type MailOwner, newOwner, publicationOf } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
-/** Rows written for a mail that arrives alone. */
+/** The rows written for a single message. */
 const ENVELOPE_ROWS = { put: 1, delivered: 0, taken: 1 } as const
-/** Once for each mailbox: its tables, its owner and its permissions. */
+/** Written once per mailbox, for its tables and its access rules. */
 const OPENING_ROWS = 8
 /** One-time prekeys of a publication. They share its row. */
 const PREKEYS = 64
 const PUBLISHING_ROWS = 1
-/** The most bytes on disk for a mailbox with prekeys and without mail. */
+/** The maximum size on disk of a mailbox with prekeys and no mail. */
 const MAILBOX_BYTES = 120_000
-/** The most bytes that a small mail adds, with its row. */
+/** The maximum size on disk of a small envelope, including its row. */
 const ENVELOPE_BYTES = 4_700
 
 /** Counts the rows of a mailbox. queue-stats.edge.test.ts counts those of its metrics. */
@@ -40,7 +40,7 @@ async function aged(owner: MailOwner): Promise<void> {
 }
 
 describe('mailbox rows: envelopes', () => {
-  it('mailbox rows: an envelope writes a row when it is stored and when it is acknowledged, but not when it is delivered', async () => {
+  it('an envelope writes a row when it is stored and when it is acknowledged, but not when it is delivered', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const request = await contactPut(owner)
@@ -57,7 +57,7 @@ describe('mailbox rows: envelopes', () => {
     expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.taken, alarms: 0 })
   })
 
-  it('mailbox rows: an envelope writes two rows in total, even if objects sleep and statistics are read in between', async () => {
+  it('an envelope writes two rows in total, even if objects sleep and statistics are read in between', async () => {
     const owner = await opened()
     await aged(owner)
     const mailbox = mailboxObject(owner.id)
@@ -83,7 +83,7 @@ describe('mailbox rows: envelopes', () => {
 })
 
 describe('mailbox rows: setup', () => {
-  it('mailbox rows: opening writes the tables, the owner and the access rules once', async () => {
+  it('opening writes the tables, the owner and the access rules once', async () => {
     const owner = await newOwner('opening')
     const rows = await meter(owner)
     await allows(owner)
@@ -92,7 +92,7 @@ describe('mailbox rows: setup', () => {
     expect(await rows()).toEqual({ statements: PUBLISHING_ROWS, alarms: 0 })
   })
 
-  it('mailbox storage: a mailbox and its envelopes use no more than MAILBOX_BYTES and ENVELOPE_BYTES', async () => {
+  it('a mailbox and its envelopes use no more than MAILBOX_BYTES and ENVELOPE_BYTES', async () => {
     const owner = await opened()
     await publishes(owner, await publicationOf(owner, PREKEYS))
     const { bytes: without } = await onDisk(owner.id)
@@ -107,7 +107,7 @@ describe('mailbox rows: setup', () => {
 })
 
 describe('mailbox rows: the alarm', () => {
-  it('mailbox alarm: writes one row for all envelopes that expire no earlier than the first', async () => {
+  it('writes one row for all envelopes that expire no earlier than the first', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const ownerSocket = await MailSocket.owner(owner)
@@ -120,14 +120,14 @@ describe('mailbox rows: the alarm', () => {
     expect(await rows()).toEqual({ statements: 10, alarms: 1 })
   })
 
-  it('mailbox alarm: writes another row for each envelope that expires earlier', async () => {
+  it('writes another row for each envelope that expires earlier', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     for (const ttlS of [2_592_000, 86_400 * 2, 3_600]) await put(owner, await contactPut(owner, { ttlS }))
     expect(await rows()).toEqual({ statements: 3, alarms: 3 })
   })
 
-  it('mailbox alarm: is set for the expiry of the mailbox if no envelope is left', async () => {
+  it('is set for the expiry of the mailbox if no envelope is left', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const request = await contactPut(owner)

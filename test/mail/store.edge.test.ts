@@ -68,7 +68,7 @@ function isOnDisk(storage: DurableObjectStorage, { id, envelope }: StoredEnvelop
 }
 
 describe('mailbox store: rows', () => {
-  it('mailbox store: deleted envelopes leave nothing on disk', async () => {
+  it('deleted envelopes leave nothing on disk', async () => {
     await inStorage((storage) => {
       const { envelopes } = storesOver(storage)
       const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))
@@ -109,7 +109,7 @@ describe('mailbox store: rows', () => {
     })
   })
 
-  it('mailbox store: the settings of an owner write few rows', async () => {
+  it('the settings of an owner write few rows', async () => {
     await inStorage((storage) => {
       const opening = rowsOf(storage, (counted) => storesOver(counted).owner.open())
       const rules = { keys: [noise(1, 32)], strangers: true }
@@ -171,7 +171,7 @@ describe('mailbox store: restarts', () => {
 })
 
 describe('mailbox store: migrations', () => {
-  it('mailbox store: its tables match the schema', async () => {
+  it('its tables match the schema', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       for (const table of Object.values(schema)) {
@@ -194,7 +194,7 @@ describe('mailbox store: migrations', () => {
     })
   })
 
-  it('mailbox store: migrations run once', async () => {
+  it('migrations run once', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       const again = rowsOf(storage, (counted) => {

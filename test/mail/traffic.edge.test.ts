@@ -1,5 +1,5 @@
-// The traffic of test/mail/mailbox.faults.test.ts inside workerd. Meanwhile, mailbox objects are evicted from memory,
-// and their sockets stay or close. Every put that was answered is delivered in order, and is on disk until then.
+// Runs the traffic of mailbox.faults.test.ts inside workerd, while mailbox objects are evicted with their
+// sockets either kept or closed. Every confirmed put must be delivered in order, and stay on disk until then.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -12,9 +12,9 @@ import { seeded } from '../support/seeded-random.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 import type { MailOwner } from './participants.ts'
 import { Traffic } from './traffic/traffic.ts'
-import { CROWDED, sleep, type Way } from './traffic/transport.ts'
+import { CROWDED, sleep, type Transport } from './traffic/transport.ts'
 
-const here: Way = {
+const here: Transport = {
   async ask(path, init) {
     const response = await exports.default.fetch(ORIGIN + path, init as never)
     const text = await response.text()
@@ -22,7 +22,7 @@ const here: Way = {
   },
   async open(path, protocols, receiving) {
     const { webSocket } = await upgrade(path, protocols)
-    if (webSocket === null) throw new Error('it did not open')
+    if (webSocket === null) throw new Error('the socket did not open')
     let closed = false
     webSocket.addEventListener('message', ({ data }) => {
       if (data instanceof ArrayBuffer) receiving.message(new Uint8Array(data))
@@ -66,7 +66,7 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
     }
     const at = Math.floor(random() * mailboxes.length)
     const owner = mailboxes[at] as MailOwner
-    ledger.life++
+    ledger.run++
     // Fails if the object does not run at the moment.
     const evicted = evictDurableObject(mailboxObject(owner.id), { webSockets })
     evictions += await evicted.then(
@@ -76,8 +76,8 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
     traffic.pause(false)
     const answered = [...ledger.envelopes.values()].filter((item) => item.owner === at && item.answered)
     const onDisk = await idsOnDisk(owner)
-    for (const { id, line, sequence, ackedInLife } of answered)
-      if (ackedInLife === undefined && !onDisk.has(id))
+    for (const { id, line, sequence, ackedInRun } of answered)
+      if (ackedInRun === undefined && !onDisk.has(id))
         ledger.fault(`envelope ${sequence} of line ${line} is not on disk`)
     found += onDisk.size
   }
@@ -86,19 +86,19 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
   expect(ledger.counts.delivered).toBe(ledger.counts.answered)
   // Most evictions found an object that was running.
   expect(wasMuch()).toBe(true)
-  expect(evictions).toBeGreaterThan(ledger.life / 2)
+  expect(evictions).toBeGreaterThan(ledger.run / 2)
   for (const owner of mailboxes) expect((await idsOnDisk(owner)).size).toBe(0)
 }
 
 // Each test takes five seconds, and several times as long on a busy machine.
 const timeout = 180_000
 
-describe('mailbox that is evicted while it works', () => {
-  it('mailbox: loses no envelope if it is evicted and its sockets stay', { timeout }, () =>
+describe('a mailbox that is evicted under load', () => {
+  it('loses no envelope if it is evicted and its sockets stay', { timeout }, () =>
     deployedWith(CROWDED, () => survives('hibernate', 8)),
   )
 
-  it('mailbox: loses no envelope if it is evicted and its sockets close', { timeout }, () =>
+  it('loses no envelope if it is evicted and its sockets close', { timeout }, () =>
     deployedWith(CROWDED, () => survives('close', 8)),
   )
 })

@@ -9,7 +9,7 @@ import { HttpOnlyProxy } from '../support/http-only-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 
-it('mail: arrives through a proxy that blocks WebSockets', async () => {
+it('mail arrives through a proxy that blocks WebSockets', async () => {
   const edge = await LocalEdge.start()
   const proxy = await HttpOnlyProxy.before(edge.port)
   const directory = mkdtempSync(join(tmpdir(), 'waypost-tunnel-'))

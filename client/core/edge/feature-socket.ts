@@ -146,6 +146,11 @@ export class FeatureSocket {
       this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
   }
 
+  /** Checks the connection now, or skips the backoff if there is none. The socket does this itself when the browser reports a change. */
+  networkChanged(): void {
+    this.#runner.dispatch({ kind: 'networkChanged' })
+  }
+
   /** Replaces a working connection with a new one. */
   reconnect(): void {
     this.#runner.dispatch({ kind: 'reconnect' })

@@ -7,7 +7,6 @@ import { wallClockMs } from '../base/clock.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { edgeUrl } from '../edge/edge-info.ts'
-import { EdgeSocket, type EdgeSocketInput } from '../edge/edge-socket.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
 import {
@@ -23,7 +22,6 @@ export interface EdgeAccess {
   fetch(path: string, init?: EdgeRequest): Promise<Response>
   /** Like `host.createSocket`, but the socket stays with this edge when the client moves to another. */
   createSocket(options: FeatureSocketOptions): FeatureSocket
-  keepSocket(path: string, dispatch: (input: EdgeSocketInput) => void): EdgeSocket
 }
 
 export interface EdgeDirectory {
@@ -117,7 +115,6 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
         if (!isAnswered && !init?.signal?.aborted) edges.heard(edge, 'refused')
       }
     },
-    keepSocket: (path, dispatch) => new EdgeSocket({ edges, edge, path, dispatch }),
     createSocket: (options) => new FeatureSocket(edges, edge, options),
   }
 }

@@ -77,7 +77,7 @@ export class SimulatedDevice {
     return tab
   }
 
-  /** Commits that are under way are lost. */
+  /** Commits in progress are lost. */
   kill(...tabs: SimulatedTab[]): void {
     for (const tab of tabs) {
       tab.isAlive = false

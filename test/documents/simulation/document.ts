@@ -15,7 +15,10 @@ import { SimulatedEdge } from './edge.ts'
 
 const SETTLE_MS = 300_000
 
-/** A tick that a promise asks for runs after all other promises. It costs less than a turn of the event loop. */
+/**
+ * Waits for all pending promise callbacks. A tick requested from a promise runs after them, and is cheaper
+ * than a turn of the event loop.
+ */
 async function promisesKept(): Promise<void> {
   await undefined
   await new Promise((resolve) => process.nextTick(resolve))

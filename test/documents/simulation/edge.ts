@@ -1,4 +1,4 @@
-// The edge of a simulated document: the real log server, on storage and sockets that can fail and lie.
+// The edge of a simulated document: the real log server, with storage and sockets that can fail or misbehave.
 
 import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import { type LogClient, LogServer } from '../../../durable-objects/documents/log-server.ts'
@@ -49,7 +49,7 @@ export class SimulatedEdge {
   readonly errors: unknown[] = []
   server: LogServer
   isDown = false
-  /** The share of its frames that the edge damages, drops or replaces by earlier ones. */
+  /** The fraction of frames that the edge corrupts, drops or replaces with earlier ones. */
   lies = 0
   readonly #world: World
   readonly #suite: Suite
@@ -110,7 +110,7 @@ export class SimulatedEdge {
     }
   }
 
-  /** Frames that are under way when the socket is cut are lost. */
+  /** Frames in flight are lost when the socket is cut. */
   #open(device: string, received: SocketListener['received'], lost: () => void) {
     const [up, down] = [orderedLine(this.#world, this.#random), orderedLine(this.#world, this.#random)]
     const cut = () => {

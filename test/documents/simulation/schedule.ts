@@ -31,7 +31,7 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 )
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 const LONG_SHARE = 0.05
-/** Of the attacks. An edit that breaks Yjs costs as much as 30 schedules. */
+/** The fraction of attacks that break Yjs. Each costs as much time as 30 schedules. */
 const HARMFUL_SHARE = 0.005
 
 export type ScheduleCounts = Record<
@@ -59,7 +59,10 @@ async function admitMembers(role: DocumentRole, hasHostile: boolean) {
   return { document, devices, invitation }
 }
 
-/** Schedules copy the storage of these, because the admissions would cost more than the steps. */
+/**
+ * Schedules start from copies of this storage, because admitting the members would take longer than the
+ * steps.
+ */
 const STARTS = [
   await admitMembers('write', true),
   await admitMembers('write', false),
@@ -122,7 +125,7 @@ class Schedule {
     edge.lies = this.#edgeKind === 'lying' ? 0.1 : 0
     edge.hibernate()
     const isLong = random.chance(LONG_SHARE)
-    // A short schedule has few kinds of steps, so that they meet each other.
+    // A short schedule uses only a few kinds of steps, so that they interact more often.
     const kinds = isLong
       ? STEP_KINDS
       : (['edit', 'edit', ...[1, 2, 3].map(() => random.pick(STEP_KINDS))] as const)
@@ -180,7 +183,10 @@ class Schedule {
     marks.push(mark)
   }
 
-  /** A change of a roster that the edge has shortened forks it, and that needs a person. So the schedule waits for the upload. */
+  /**
+   * Waits until the roster has been uploaded again. Changing a roster that the edge has truncated would fork
+   * it, which needs manual repair.
+   */
   async #remove(chosen: SimulatedDevice, { replica }: SimulatedTab): Promise<void> {
     const { edge, random, world } = this.#document
     const admin = this.#owner.replica ?? (await this.#owner.openTab()).replica
@@ -259,7 +265,7 @@ class Schedule {
     await document.settle(all)
     for (const device of all.filter(({ replica }) => replica?.isDamaged)) await this.#openAgain(device)
     for (const device of all) this.#expectMarks(device, savedBy(honest, 'device'))
-    // A reader keeps what the edge has lost, and cannot upload it.
+    // Compare only writers: a reader may hold content that the edge has lost, but cannot upload it.
     const writers = all.flatMap(({ replica }) => (replica?.membership.isWriter ? [contentOf(replica)] : []))
     if (new Set(writers).size !== 1) throw new Error(`writers differ: ${writers.join(' | ')}`)
     if (edge.errors.length > 0) throw edge.errors[0]

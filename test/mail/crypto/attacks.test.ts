@@ -1,5 +1,5 @@
-// Attacks by an edge on the envelopes that it stores. Each attack would succeed without the check that it tests. Also
-// tests that no input throws.
+// Attacks by an edge on the envelopes that it stores, each of which would succeed without the check under
+// test. Also checks that no input makes decryption throw.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -52,7 +52,7 @@ describe('malicious edge', () => {
     ['body', FIRST.body, 'unopened'],
     ['padding', 16_000, 'unopened'],
     ["body's tag", 16 * KIB - 1, 'unopened'],
-  ])('malicious edge: a changed %s of a first message is refused, using no prekey', async (_, at, reason) => {
+  ])('rejects a first message with a tampered %s, without using up a prekey', async (_, at, reason) => {
     for (const oneTime of [true, false]) {
       const { alice, bob } = await pairOf(suite)
       const envelope = await alice.writes(bob, 'hello', { oneTime })
@@ -63,7 +63,7 @@ describe('malicious edge', () => {
     }
   })
 
-  it.each([4, 16])('malicious edge: a changed bit in a later message of %i KiB is detected', async (kib) => {
+  it.each([4, 16])('a changed bit in a later message of %i KiB is detected', async (kib) => {
     const { alice, bob } = await acquainted(suite)
     const text = 'x'.repeat(kib === 4 ? 5 : 3_000)
     const envelope = await alice.writes(bob, text)
@@ -93,7 +93,7 @@ describe('malicious edge', () => {
     expect(await bob.reads(envelope)).toBe(text)
   })
 
-  it('malicious edge: a shorter or longer envelope is refused', async () => {
+  it('a shorter or longer envelope is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const envelope = await alice.writes(bob, 'x'.repeat(3_000))
     for (const length of [0, 1, 33, 4_095, 16_383])
@@ -104,7 +104,7 @@ describe('malicious edge', () => {
     expect(await bob.reads(new Uint8Array(512 * KIB).fill(1))).toBe('(malformed)')
   })
 
-  it('malicious edge: an envelope for another recipient is refused', async () => {
+  it('an envelope for another recipient is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const carol = await Correspondent.no(suite, 3)
     await carol.reads(await alice.writes(carol, 'hello, carol'))
@@ -118,7 +118,7 @@ describe('malicious edge', () => {
     expect(await carol.reads(await dave.writes(bob, 'hello'))).toBe('(not-for-us)')
   })
 
-  it('malicious edge: a repeated first message is refused, with or without a one-time prekey', async () => {
+  it('a repeated first message is refused, with or without a one-time prekey', async () => {
     for (const oneTime of [true, false]) {
       const { alice, bob } = await pairOf(suite)
       const envelope = await alice.writes(bob, 'hello', { oneTime })
@@ -127,7 +127,7 @@ describe('malicious edge', () => {
       await alice.reads(await bob.writes(alice, 'hello'))
       await bob.reads(await alice.writes(bob, 'go on'))
       expect(await bob.reads(envelope)).toBe('(replayed)')
-      // Even if the recipient has deleted the correspondence.
+      // This holds even if the recipient has deleted the session record.
       bob.book = []
       expect(await bob.reads(envelope)).toBe(oneTime ? '(prekey-used)' : '(replayed)')
       expect(await bob.reads(envelope, NOW + 38 * DAY)).toBe(oneTime ? '(prekey-used)' : '(replayed)')
@@ -135,7 +135,7 @@ describe('malicious edge', () => {
     }
   })
 
-  it('malicious edge: a repeated later message is refused', async () => {
+  it('a repeated later message is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const envelopes = [await alice.writes(bob, '1'), await alice.writes(bob, '2')]
     for (const number of [1, 0]) expect(await bob.reads(envelopes[number]!)).toBe(`${number + 1}`)
@@ -145,7 +145,7 @@ describe('malicious edge', () => {
     for (const envelope of envelopes) expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('malicious edge: cannot tell first messages from later ones, or which ones belong to one session', async () => {
+  it('cannot tell first messages from later ones, or which ones belong to one session', async () => {
     const { alice, bob } = await acquainted(suite)
     const carol = await Correspondent.no(suite, 3, 20)
     const envelopes: Uint8Array[] = []
@@ -167,7 +167,7 @@ describe('malicious edge', () => {
 })
 
 describe('forged envelope', () => {
-  it('forged envelope: costs at most an HMAC for each expected turn and a decapsulation for each signed prekey', async () => {
+  it('costs at most an HMAC for each expected turn and a decapsulation for each signed prekey', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let week = 1; week < 7; week++) await bob.publishes(0, NOW + week * 7 * DAY)
     const [sessionRecord] = bob.book
@@ -210,8 +210,8 @@ describe('forged envelope', () => {
   })
 })
 
-describe('envelope of any bytes', () => {
-  it('envelope decryption: drops any bytes with a reason, and never throws', async () => {
+describe('envelopes with arbitrary bytes', () => {
+  it('envelope decryption drops any bytes with a reason, and never throws', async () => {
     const { alice, bob } = await acquainted(suite)
     const real = [await alice.writes(bob, 'x'), await alice.writes(bob, 'x'.repeat(3_000))]
     const noise = (size: number) =>

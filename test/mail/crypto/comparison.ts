@@ -1,5 +1,5 @@
-// Compares two implementations of the cryptography: each opens what the other has sealed. Runs in Node and in pages, by
-// test/core/crypto/differential.ts.
+// Checks that two cryptography backends can each decrypt what the other has encrypted.
+// test/core/crypto/differential.ts runs it in Node and in browsers.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -14,7 +14,7 @@ async function compareBoxes(one: Suite, other: Suite, findings: Findings): Promi
   const psk = { id: utf8('which'), key: one.random(32) }
   const how = { info: utf8('info'), aad: utf8('aad'), psk }
   const box = await seal(other, pair.publicKey, utf8('text'), how)
-  if (box === undefined) return findings.holds('a key is taken for one', false)
+  if (box === undefined) return findings.holds('a valid key is accepted', false)
   findings.same('a box opens', await open(one, pair, box, how), utf8('text'))
   const refused = {
     'another info': open(one, pair, box, { ...how, info: utf8('other') }),
@@ -25,7 +25,10 @@ async function compareBoxes(one: Suite, other: Suite, findings: Findings): Promi
   for (const [what, opened] of Object.entries(refused))
     findings.holds(`a box does not open with ${what}`, (await opened) === undefined)
   findings.holds('an altered box does not open', (await open(one, pair, flipped(box, 5), how)) === undefined)
-  findings.holds('half a box does not', (await open(one, pair, box.subarray(0, 100), how)) === undefined)
+  findings.holds(
+    'a truncated box does not open',
+    (await open(one, pair, box.subarray(0, 100), how)) === undefined,
+  )
 }
 
 async function compareMail(one: Suite, other: Suite, findings: Findings): Promise<void> {
@@ -35,14 +38,17 @@ async function compareMail(one: Suite, other: Suite, findings: Findings): Promis
     [bob, one],
   ] as const) {
     const wrong = await verifyPublication(edge, peer.publication, peer.id, NOW)
-    findings.holds('a publication is good', wrong === undefined)
+    findings.holds('a valid publication is accepted', wrong === undefined)
     const altered = flipped(peer.publication, 8 * (peer.publication.length - 1))
-    findings.holds('an altered one is not', (await verifyPublication(edge, altered, peer.id, NOW)) === 'path')
+    findings.holds(
+      'an altered publication is rejected',
+      (await verifyPublication(edge, altered, peer.id, NOW)) === 'path',
+    )
   }
   const carry = async (from: Correspondent, to: Correspondent, text: string, oneTime = true) => {
     const envelope = await from.writes(to, text, { oneTime })
     const altered = await to.reads(flipped(envelope, 8 * (envelope.length - 1)))
-    findings.holds(`"${text}" altered is not read`, altered === '(unopened)')
+    findings.holds(`"${text}" is rejected after tampering`, altered === '(unopened)')
     findings.holds(`"${text}" is read`, (await to.reads(envelope)) === text)
     findings.holds(`"${text}" is read once`, (await to.reads(envelope)) === '(replayed)')
   }

@@ -1,5 +1,5 @@
-// Peers that write to each other, and the prekeys that an edge has of them. Depends on no test runner and no host,
-// since differential.ts runs it everywhere.
+// Peers that exchange encrypted mail, and the prekeys that an edge holds for them. This uses no test runner
+// or platform API, because differential.ts runs it everywhere.
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -51,7 +51,7 @@ export class Correspondent {
   readonly mailbox: Uint8Array
   prekeys: Prekeys = NO_PREKEYS
   book: readonly SessionRecord[] = []
-  /** The prekeys that the edge has of this peer. */
+  /** The prekeys that the edge holds for this peer. */
   head = new Uint8Array()
   oneTime: Uint8Array[] = []
   publication = new Uint8Array()
@@ -140,13 +140,14 @@ export class Correspondent {
 
   restores({ prekeys, book }: Kept): this {
     const [keys, all] = [unpackPrekeys(prekeys), book.map(unpackSessionRecord)]
-    if (keys === undefined || !all.every((one) => one !== undefined)) throw new Error('not what was packed')
+    if (keys === undefined || !all.every((one) => one !== undefined))
+      throw new Error('the stored state could not be restored')
     this.prekeys = keys
     this.book = all
     return this
   }
 
-  /** Returns a peer with the same identity and state, as a thief has it. */
+  /** Returns a copy of this peer's identity and state, as a thief would have it. */
   stolen(): Correspondent {
     return new Correspondent(this.suite, this.identity).restores(this.kept())
   }

@@ -1,5 +1,5 @@
-// Attacks by unknown senders, by correspondents and by thieves. Each attack would succeed without the check that it
-// tests.
+// Attacks by strangers, by established peers and by thieves, each of which would succeed without the check
+// under test.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -37,7 +37,7 @@ function cheats(cheater: Correspondent, change: (sending: SendingPhase, session:
 }
 
 describe('unknown sender', () => {
-  it('unknown sender: cannot pretend to be another peer', async () => {
+  it('cannot pretend to be another peer', async () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3)
     const me = { identity: posing(mallory.identity, alice.identity), mailbox: mallory.mailbox }
@@ -50,7 +50,7 @@ describe('unknown sender', () => {
     expect(bob.book).toEqual([])
   })
 
-  it('unknown sender: cannot pretend to be another peer, even with all secrets of the recipient', async () => {
+  it('cannot pretend to be another peer, even with all secrets of the recipient', async () => {
     const { alice, bob } = await pairOf(suite)
     const thief = bob.stolen()
     const me = { identity: posing(thief.identity, alice.identity), mailbox: alice.mailbox }
@@ -62,7 +62,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(forged.envelope)).toBe('(signature)')
   })
 
-  it('unknown sender: cannot forward an introduction that it received', async () => {
+  it('cannot forward an introduction that it received', async () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3)
     await alice.writes(mallory, 'hello, mallory')
@@ -93,7 +93,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(again.envelope)).toBe('(signature)')
   })
 
-  it("unknown sender: cannot redirect messages by publishing another peer's prekey", async () => {
+  it("cannot redirect messages by publishing another peer's prekey", async () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3, 0)
     const { seed } = bob.prekeys.signed[0]!
@@ -107,7 +107,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('unknown sender: a message from a wrong clock is read, and one from long ago is refused', async () => {
+  it('accepts a message from a sender with a wrong clock, but rejects a very old one', async () => {
     for (const [atMs, reason] of [
       [NOW + 2 * DAY, 'hello'],
       [NOW + DAY - HOUR, 'hello'],
@@ -123,7 +123,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope, NOW + 39 * DAY)).toBe('(hour)')
   })
 
-  it('unknown sender: a correspondence that begins in the future counts as at most a day ahead', async () => {
+  it('treats a session record from the future as at most a day ahead', async () => {
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
     const ahead = newSessionRecord(bob.id, NOW + 2 * DAY)
@@ -133,7 +133,7 @@ describe('unknown sender', () => {
     })
   })
 
-  it('unknown sender: cannot write in the name of the recipient', async () => {
+  it('cannot write in the name of the recipient', async () => {
     const { bob } = await pairOf(suite)
     const thief = bob.stolen()
     const bundle = await bob.draws(bob)
@@ -145,7 +145,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(self)')
   })
 
-  it('unknown sender: cannot use a one-time prekey that was used', async () => {
+  it('cannot use a one-time prekey that was used', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const [bundle] = [await alice.draws(bob)]
@@ -155,7 +155,7 @@ describe('unknown sender', () => {
     expect(await bob.reads((await write(carol)).envelope)).toBe('(prekey-used)')
   })
 
-  it('unknown sender: cannot write one first message in two versions', async () => {
+  it('cannot send two versions of the same first message', async () => {
     const { alice, bob } = await pairOf(suite)
     await alice.writes(bob, 'begins', { oneTime: false })
     cheats(alice, ({ introduction }) => ({
@@ -164,7 +164,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(malformed)')
   })
 
-  it('unknown sender: if the list of known sessions is full, a first message needs a one-time prekey', async () => {
+  it('if the list of known sessions is full, a first message needs a one-time prekey', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const one = { session: new Uint8Array(16), eraseHour: 600_000 }
@@ -173,7 +173,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(await carol.writes(bob, 'hello'))).toBe('hello')
   })
 
-  it('unknown sender: an invalid ratchet key is refused', async () => {
+  it('an invalid ratchet key is refused', async () => {
     const none = {
       ...suite,
       kem: {
@@ -205,7 +205,7 @@ describe('unknown sender', () => {
 })
 
 describe('correspondent', () => {
-  it('correspondent: can skip a thousand messages, and not one more', async () => {
+  it('can skip 1,000 messages but no more', async () => {
     for (const [ahead, answer] of [
       [MAIL_SKIPPED_MAX, '(unopened)'],
       [MAIL_SKIPPED_MAX + 1, '(too-far)'],
@@ -219,7 +219,7 @@ describe('correspondent', () => {
     }
   })
 
-  it('correspondent: cannot claim that its last turn was much longer than what arrived', async () => {
+  it('cannot claim that its last turn was much longer than what arrived', async () => {
     const { alice, bob } = await acquainted(suite)
     await bob.reads(await alice.writes(bob, 'a turn of one'))
     await alice.reads(await bob.writes(alice, 'an answer'))
@@ -230,7 +230,7 @@ describe('correspondent', () => {
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('x')
   })
 
-  it('correspondent: a clock that is years ahead is trusted for a day only', async () => {
+  it('a clock that is years ahead is trusted for a day only', async () => {
     const { alice, bob } = await pairOf(suite)
     await bob.reads(await alice.writes(bob, 'hello'))
     bob.keeps({ ...bob.with(alice)!, createdAtMs: NOW + 1_000 * DAY })
@@ -242,7 +242,7 @@ describe('correspondent', () => {
     expect(await bob.reads(await alice.writes(bob, 'welcome', { nowMs }), nowMs)).toBe('welcome')
   })
 
-  it('correspondent: cannot hide data in the padding, or claim a wrong length', async () => {
+  it('cannot hide data in the padding, or claim a wrong length', async () => {
     for (const spoil of [
       (padded: Uint8Array) => padded.fill(1, padded.length - 1),
       (padded: Uint8Array) => padded.fill(0xff, 0, 4),
@@ -260,14 +260,14 @@ describe('correspondent', () => {
     }
   })
 
-  it('correspondent: loses messages after it restores an old state, and the session continues', async () => {
+  it('loses messages after it restores an old state, and the session continues', async () => {
     const { alice, bob } = await acquainted(suite)
     const before = alice.kept()
     const one = await alice.writes(bob, 'one')
     alice.restores(before)
     const other = await alice.writes(bob, 'other')
     expect([await bob.reads(one), await bob.reads(other)]).toEqual(['one', '(replayed)'])
-    // In the middle of a turn, only one message is lost.
+    // A rollback in the middle of a turn loses only one message.
     const { alice: carol, bob: dave } = await acquainted(suite)
     await dave.reads(await carol.writes(dave, 'the turn begins'))
     const kept = carol.kept()
@@ -277,7 +277,7 @@ describe('correspondent', () => {
     expect(await dave.reads(await carol.writes(dave, 'next'))).toBe('next')
   })
 
-  it('correspondent: sealing twice from one state uses two keys', async () => {
+  it('sealing twice from one state uses two keys', async () => {
     for (const { alice, bob } of [await acquainted(suite), await pairOf(suite)]) {
       await alice.writes(bob, 'the turn begins')
       const [kept, kind] = [
@@ -288,7 +288,7 @@ describe('correspondent', () => {
       const one = await alice.writes(bob, text)
       alice.restores(kept)
       const two = await alice.writes(bob, other)
-      // With one key and nonce, the ciphertexts would differ exactly like the texts.
+      // If the key and nonce were reused, the ciphertexts would differ in the same way as the plaintexts.
       const at = bodyAt(kind, one.length)
       const differs = one.subarray(at, at + 1_000).map((byte, i) => byte ^ (two[at + i] ?? 0))
       expect(differs.filter((byte) => byte === 0xff).length).toBeLessThan(100)
@@ -300,7 +300,7 @@ describe('correspondent', () => {
   })
 })
 
-it('unknown sender: one identity cannot fill the list of known sessions, and ten newcomers get through', async () => {
+it('one identity cannot fill the list of known sessions, and ten newcomers get through', async () => {
   const { alice: mallory, bob } = await pairOf(suite)
   const room = MAIL_REMEMBERED_OF_PEER_MAX + 10
   const other = { session: new Uint8Array(16), eraseHour: 600_000 }

@@ -1,5 +1,5 @@
-// The bytes of mail messages with fixed randomness. If a value here changes, the protocol has changed. A second
-// implementation of the key schedule also compares it with the README.
+// Golden bytes for mail, made with fixed randomness. If a value here changes, the protocol has changed. An
+// independent implementation of the key schedule also checks it against the README.
 
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 })
 
 describe('golden bytes', () => {
-  it('golden bytes: a publication of prekeys', () => {
+  it('matches the golden bytes of a publication of prekeys', () => {
     expect([bob.publication, bob.head].map(digest)).toMatchInlineSnapshot(`
       [
         "9356 c4d889ef3659b5d8c8127c2c5befc7303c77ef97692a137db876e08cbcf73384 57505031020007a1200007a3f01c7328..bb651d45810c5a1f",
@@ -35,7 +35,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: a first message, an answer, a larger message, and a first one without a one-time prekey', () => {
+  it('matches the golden bytes of a first message, an answer, a larger message, and a first one without a one-time prekey', () => {
     expect(envelopes.map(digest)).toMatchInlineSnapshot(`
       [
         "16384 c8cf2c19e2f6cfd8b812073655ba3c384f5e841437a7b5758d3da37ce39b17fb 01a2b9b6a32e7b8497051e0d68bb08a7..24e812b3176c4b2b",
@@ -46,7 +46,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: the ids of the sessions', () => {
+  it('matches the golden bytes of the ids of the sessions', () => {
     expect([...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id))).toMatchInlineSnapshot(`
       [
         "c2d036d0a95d3005444aa46b1366adf0",
@@ -56,7 +56,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: the stored state', () => {
+  it('matches the golden bytes of the stored state', () => {
     const kept = [packPrekeys(bob.prekeys), ...[...alice.book, ...bob.book].map(packSessionRecord)]
     expect(kept.map(digest)).toMatchInlineSnapshot(`
       [
@@ -70,7 +70,7 @@ describe('golden bytes', () => {
 })
 
 describe('content size of an envelope', () => {
-  it('envelope: each size class holds this many bytes of content', () => {
+  it('each size class holds this many bytes of content', () => {
     const all = MAIL_ENVELOPE_CLASSES.map((size) => [contentMax('first', size), contentMax('later', size)])
     expect(all).toEqual([
       [undefined, 1_677],
@@ -80,7 +80,7 @@ describe('content size of an envelope', () => {
     ])
   })
 
-  it('envelope: the largest content fits, and one more byte does not', async () => {
+  it('the largest content fits, and one more byte does not', async () => {
     for (const [i, size] of MAIL_ENVELOPE_CLASSES.entries()) {
       const most = contentMax('later', size)!
       expect((await bob.writes(alice, new Uint8Array(most))).length).toBe(size)
@@ -123,7 +123,7 @@ const u32 = (value: number) => {
 }
 
 describe('later message', () => {
-  it("later message: can be decrypted as the README says, from the last root and the peer's ratchet key", async () => {
+  it("can be decrypted as the README says, from the last root and the peer's ratchet key", async () => {
     const [one, other] = [await Correspondent.no(suite, 5, 1), await Correspondent.no(suite, 6, 1)]
     await other.reads(await one.writes(other, 'hello'))
     const [before] = other.with(one)!.sessions

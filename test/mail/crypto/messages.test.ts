@@ -29,14 +29,14 @@ const settledOn = ({ alice, bob }: { alice: Correspondent; bob: Correspondent })
   [alice.with(bob), bob.with(alice)].map((one) => hex(sessionToSendOn(one!, NOW)?.id ?? utf8('none')))
 
 describe('first message', () => {
-  it.each([true, false])('first message: can be read, with a one-time prekey: %s', async (oneTime) => {
+  it.each([true, false])('can be read, with a one-time prekey: %s', async (oneTime) => {
     const { alice, bob } = await pairOf(suite)
     const opened = await bob.opens(await alice.writes(bob, 'hello', { oneTime }))
     expect(opened).toMatchObject({ kind: 'opened', from: alice.id, content: utf8('hello'), introduced: true })
     expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
-  it('first message: uses up its one-time prekey, or its session is remembered', async () => {
+  it('uses up its one-time prekey, or its session is remembered', async () => {
     const { alice, bob } = await pairOf(suite)
     const before = bob.prekeys
     await bob.reads(await alice.writes(bob, 'hello'))
@@ -48,7 +48,7 @@ describe('first message', () => {
     expect([bob.prekeys.oneTime.length, bob.prekeys.remembered.length]).toEqual([2, 1])
   })
 
-  it('first message: the sender introduces itself in each message until it gets an answer', async () => {
+  it('the sender introduces itself in each message until it gets an answer', async () => {
     const { alice, bob } = await pairOf(suite)
     const said = [0, 1, 2, 3].map((number) => `${number}`)
     const envelopes: Uint8Array[] = []
@@ -64,7 +64,7 @@ describe('first message', () => {
     expect(await bob.reads(envelopes[1]!)).toBe('1')
   })
 
-  it('first message: without an answer for a week, the next message needs a new bundle', async () => {
+  it('without an answer for a week, the next message needs a new bundle', async () => {
     const { alice, bob } = await pairOf(suite)
     const first = await alice.writes(bob, 'first')
     const sessionRecord = alice.with(bob)!
@@ -75,7 +75,7 @@ describe('first message', () => {
     expect([await bob.reads(second, nowMs), await bob.reads(first, nowMs)]).toEqual(['second', 'first'])
   })
 
-  it('first message: can be read thirty days late, after its prekey was replaced four times', async () => {
+  it('can be read thirty days late, after its prekey was replaced four times', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello', { nowMs: NOW + 7 * DAY - HOUR })
     for (let week = 1; week <= 5; week++) await bob.publishes(1, NOW + week * 7 * DAY)
@@ -83,8 +83,8 @@ describe('first message', () => {
   })
 })
 
-describe('sessionRecord', () => {
-  it('correspondence: continues turn by turn', async () => {
+describe('an established session', () => {
+  it('continues turn by turn', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < 3; turn++) {
       for (const number of [1, 2]) {
@@ -95,7 +95,7 @@ describe('sessionRecord', () => {
     expect([...alice.book, ...bob.book].map(({ sessions }) => sessions[0]?.turn)).toEqual([13, 13])
   })
 
-  it('correspondence: accepts each late message of earlier turns once', async () => {
+  it('accepts each late message of earlier turns once', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
     for (const turn of [1, 2, 3]) {
@@ -108,7 +108,7 @@ describe('sessionRecord', () => {
     expect(await bob.reads(await alice.writes(bob, 'still here'))).toBe('still here')
   })
 
-  it('correspondence: accepts the last messages of a turn after the next one began', async () => {
+  it('accepts the last messages of a turn after the next one began', async () => {
     const { alice, bob } = await pairOf(suite)
     const ends: Uint8Array[] = []
     for (const turn of [0, 1, 2]) {
@@ -122,7 +122,7 @@ describe('sessionRecord', () => {
     expect(read).toEqual(['2 2', '2 1', '1 2', '1 1', '0 2', '0 1'])
   })
 
-  it('correspondence: continues after whole turns were lost', async () => {
+  it('continues after whole turns were lost', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let lost = 0; lost < 3; lost++) await alice.writes(bob, 'lost')
     expect(await bob.reads(await alice.writes(bob, 'here'))).toBe('here')
@@ -130,7 +130,7 @@ describe('sessionRecord', () => {
     expect(await alice.reads(await bob.writes(alice, 'there'))).toBe('there')
   })
 
-  it('correspondence: survives any order, loss and repetition, with the state restored after each step', async () => {
+  it('survives any order, loss and repetition, with the state restored after each step', async () => {
     const step = fc.record({
       who: fc.boolean(),
       what: fc.constantFrom('write', 'write', 'deliver', 'deliver', 'lose', 'repeat'),
@@ -177,7 +177,7 @@ describe('sessionRecord', () => {
 })
 
 describe('first messages from both sides at once', () => {
-  it('simultaneous first messages: create two sessions, and both sides choose the same one', async () => {
+  it('create two sessions, and both sides choose the same one', async () => {
     for (let round = 0; round < 4; round++) {
       const { alice, bob } = await pairOf(suite)
       const [hers, his] = [await alice.writes(bob, 'hers'), await bob.writes(alice, 'his')]
@@ -191,7 +191,7 @@ describe('first messages from both sides at once', () => {
     }
   })
 
-  it('simultaneous first messages: can be answered if one of them is lost', async () => {
+  it('can be answered if one of them is lost', async () => {
     const { alice, bob } = await pairOf(suite)
     await alice.writes(bob, 'lost')
     expect(await alice.reads(await bob.writes(alice, 'his'))).toBe('his')
@@ -201,7 +201,7 @@ describe('first messages from both sides at once', () => {
 })
 
 describe('peer that lost its state', () => {
-  it('peer that lost its state: begins a new session, and gets answers in it', async () => {
+  it('begins a new session, and gets answers in it', async () => {
     for (let round = 0; round < 4; round++) {
       const { alice, bob } = await acquainted(suite)
       bob.loses()
@@ -215,7 +215,7 @@ describe('peer that lost its state', () => {
     }
   })
 
-  it('peer that lost its state repeatedly: has at most four sessions, and the latest one works', async () => {
+  it('keeps at most four sessions if that happens repeatedly, and the latest one works', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let time = 1; time <= 6; time++) {
       const nowMs = NOW + time * HOUR
@@ -232,7 +232,7 @@ describe('peer that lost its state', () => {
 })
 
 describe('crash', () => {
-  it('crash before the state of a received message is stored: the message can be read again', async () => {
+  it('a message can be read again after a crash before its state was stored', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello')
     const [once, again] = [await bob.opens(envelope), await bob.opens(envelope)]
@@ -240,7 +240,7 @@ describe('crash', () => {
     expect(await bob.reads(envelope)).toBe('hello')
   })
 
-  it('crash before the state of a sent message is stored: the next message can be read', async () => {
+  it('the next message can be read after a crash before the sender stored its state', async () => {
     const { alice, bob } = await acquainted(suite)
     const before = alice.kept()
     await alice.writes(bob, 'never left')
@@ -249,7 +249,7 @@ describe('crash', () => {
     expect(await alice.reads(await bob.writes(alice, 'came'))).toBe('came')
   })
 
-  it('mail state: functions return a new state, and do not change the old one', async () => {
+  it('sealing and opening return a new state, and leave the old one unchanged', async () => {
     const { alice, bob } = await acquainted(suite)
     const sessionRecord = alice.with(bob)!
     const before = packSessionRecord(sessionRecord)
@@ -262,7 +262,7 @@ describe('crash', () => {
 })
 
 describe('invalid arguments', () => {
-  it('seal(): names the problem if its bundle is missing, expired or of another peer', async () => {
+  it('seal() names the problem if its bundle is missing, expired or of another peer', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const [ofBob, ofCarol] = [await alice.draws(bob), await alice.draws(carol)]

@@ -40,7 +40,7 @@ beforeAll(async () => {
   mallory = await Correspondent.no(suite, 3, 3)
 })
 
-/** Returns the verdict of the edge, and the one of a sender that gets the first one-time prekey. */
+/** Returns the edge's verdict on a publication, and that of a sender who gets its first one-time prekey. */
 async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
   const atEdge = await verifyPublication(suite, publication, owner, nowMs)
   const bundle = await readBundle(suite, publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES), owner, nowMs)
@@ -52,7 +52,7 @@ const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_2
 const ONE = { index: HEAD_BYTES, id: HEAD_BYTES + 1, key: HEAD_BYTES + 9, path: HEAD_BYTES + 1_225 } as const
 
 describe('prekey publication', () => {
-  it('prekey publication: its length follows from its count, and is 97,210 bytes at most', async () => {
+  it('has a length that follows from its count, up to 97,210 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
     expect(PUBLICATION_BYTES_MAX).toBe(97_210)
     const { publication } = await makePrekeys(suite, bob.identity, NOW)
@@ -60,13 +60,13 @@ describe('prekey publication', () => {
     expect(await judged(publication)).toEqual([undefined, 'bundle'])
   })
 
-  it('prekey publication: one-time prekeys are optional', async () => {
+  it('one-time prekeys are optional', async () => {
     const { publication } = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 0)
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBeUndefined()
     expect((await readBundle(suite, publication, bob.id, NOW)).kind).toBe('bundle')
   })
 
-  it('prekey publication: each one-time prekey makes a bundle with the head', async () => {
+  it('each one-time prekey makes a bundle with the head', async () => {
     const split = splitPublication(bob.publication)
     expect(split?.oneTime.length).toBe(3)
     for (const { id, bytes } of split!.oneTime) {
@@ -89,11 +89,11 @@ describe('prekey publication', () => {
     ['one-time prekey', ONE.key, 'root', 'path'],
     ['path', ONE.path, 'path', 'path'],
     ["path's end", ONE.path + 191, 'path', 'path'],
-  ])('prekey publication: is refused if a bit of its %s changed', async (_, at, atEdge, drawn) => {
+  ])('is refused if a bit of its %s changed', async (_, at, atEdge, drawn) => {
     expect(await judged(flipped(bob.publication, 8 * at + 4))).toEqual([atEdge, drawn])
   })
 
-  it('prekey publication: is refused if it is cut or extended, or has a one-time prekey twice', async () => {
+  it('is refused if it is cut or extended, or has a one-time prekey twice', async () => {
     const { publication } = bob
     const twice = new Uint8Array([
       ...publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES),
@@ -111,7 +111,7 @@ describe('prekey publication', () => {
     }
   })
 
-  it('prekey publication: is refused if two one-time prekeys have the same id', async () => {
+  it('is refused if two one-time prekeys have the same id', async () => {
     const drawn: Uint8Array[] = []
     const random = (length: number) => {
       const bytes = length === 8 ? new Uint8Array(8).fill(9) : suite.random(length)
@@ -123,7 +123,7 @@ describe('prekey publication', () => {
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBe('malformed')
   })
 
-  it('prekey publication: is refused if another peer made or signed it', async () => {
+  it('is refused if another peer made or signed it', async () => {
     expect(await judged(mallory.publication)).toEqual(['wrong-owner', 'wrong-owner'])
     const named = patched(mallory.publication, AT.owner, bob.identity.key.publicKey)
     expect(await judged(named)).toEqual(['signature', 'signature'])
@@ -132,7 +132,7 @@ describe('prekey publication', () => {
     expect(await judged(publication)).toEqual(['signature', 'signature'])
   })
 
-  it('prekey publication: is refused after its end, if it was made in the future, and if it lasts too long', async () => {
+  it('is rejected if it has expired, is dated in the future, or is valid for too long', async () => {
     const { publication } = bob
     const endMs = Math.floor(NOW / HOUR) * HOUR + MAIL_PREKEY_MS
     expect(await judged(publication, bob.id, endMs - 1)).toEqual([undefined, 'bundle'])
@@ -159,7 +159,7 @@ describe('prekey publication', () => {
     return longer(publication, 0)
   }
 
-  it('prekey publication: senders refuse one with an invalid key', async () => {
+  it('senders refuse one with an invalid key', async () => {
     const none = (publicKey: Uint8Array) => publicKey.slice().fill(0, 1_184)
     const kem = {
       ...suite.kem,
@@ -174,7 +174,7 @@ describe('prekey publication', () => {
 })
 
 describe('malicious edge', () => {
-  it('malicious edge: cannot give out a one-time prekey of its own, or of another publication', async () => {
+  it('cannot give out a one-time prekey of its own, or of another publication', async () => {
     const ours = bob.publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES)
     const others = mallory.publication.subarray(ONE.id, HEAD_BYTES + ONE_TIME_BYTES)
     expect(await readBundle(suite, patched(ours, ONE.id, others), bob.id, NOW)).toMatchObject({
@@ -191,7 +191,7 @@ describe('malicious edge', () => {
     expect(await readBundle(suite, forged, bob.id, NOW)).toMatchObject({ reason: 'path' })
   })
 
-  it('malicious edge: cannot give out a one-time prekey with a wrong index', async () => {
+  it('cannot give out a one-time prekey with a wrong index', async () => {
     const second = bob.publication.slice(HEAD_BYTES + ONE_TIME_BYTES, HEAD_BYTES + 2 * ONE_TIME_BYTES)
     for (const index of [0, 2, 65, 129, 255]) {
       const bundle = new Uint8Array([...bob.head, index, ...second.subarray(1)])
@@ -199,7 +199,7 @@ describe('malicious edge', () => {
     }
   })
 
-  it('prekey verification: imports no cipher and no key encapsulation, since the edge uses it', () => {
+  it('prekey verification imports no cipher and no key encapsulation, since the edge uses it', () => {
     const seen = new Set<string>()
     const visit = (path: string) => {
       if (seen.has(path)) return
@@ -230,7 +230,7 @@ describe('malicious edge', () => {
 })
 
 describe('owner of prekeys', () => {
-  it('owner: keeps its prekeys until no more messages for them can arrive', async () => {
+  it('keeps its prekeys until no more messages for them can arrive', async () => {
     let prekeys = NO_PREKEYS
     for (let week = 0; week < 12; week++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
@@ -244,7 +244,7 @@ describe('owner of prekeys', () => {
     expect(forgetOldPrekeys(prekeys, last + 67 * DAY)).toEqual(NO_PREKEYS)
   })
 
-  it('owner: keeps a limited number of prekeys if it publishes too often', async () => {
+  it('keeps a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
     for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
@@ -254,7 +254,7 @@ describe('owner of prekeys', () => {
     ])
   })
 
-  it('owner: adds one-time prekeys to its signed prekey', async () => {
+  it('adds one-time prekeys to its signed prekey', async () => {
     const first = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
     const more = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 2)
     expect(more.prekeys.signed).toEqual(first.prekeys.signed)
@@ -266,7 +266,7 @@ describe('owner of prekeys', () => {
     await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
   })
 
-  it('owner: restores stored prekeys, and refuses invalid ones', () => {
+  it('restores stored prekeys, and refuses invalid ones', () => {
     const remembered = [{ session: new Uint8Array(16).fill(7), eraseHour: 500_000 }]
     const packed = packPrekeys({ ...bob.prekeys, remembered })
     expect(unpackPrekeys(packed)).toEqual({ ...bob.prekeys, remembered })
@@ -280,8 +280,8 @@ describe('owner of prekeys', () => {
   })
 })
 
-describe('publication of any bytes', () => {
-  it('prekey publication: any bytes are refused with a reason, and never throw', async () => {
+describe('prekey publication with arbitrary bytes', () => {
+  it('rejects arbitrary bytes with a reason, and never throws', async () => {
     const near = fc
       .tuple(fc.nat(bob.publication.length - 1), fc.uint8Array({ maxLength: 40 }))
       .map(([at, bytes]) =>

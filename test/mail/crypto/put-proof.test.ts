@@ -1,5 +1,5 @@
-// Proofs that a sender shows to a mailbox: the access key of a contact, or a proof of work. Each proof is valid for one
-// envelope in one mailbox.
+// The proofs that a sender shows to a mailbox: a contact's access MAC, or a proof of work. Each is valid for
+// one envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
 import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
@@ -65,20 +65,20 @@ const verify = (proof: Proof, rules = BOTH, nowMs = NOW_MS, at = desk, sealed = 
   verifyProof(at, { proof, envelope: sealed }, rules, nowMs)
 
 describe('contact', () => {
-  it("contact: can use any of the access keys, and the envelope's id is the beginning of its hash", async () => {
+  it("can use any of the access keys, and the envelope's id is the beginning of its hash", async () => {
     const contact = { sender: 'contact', id: ofEnvelope.slice(0, 16) }
     for (const key of keys) expect(await verify(await access(key))).toEqual(contact)
     expect(envelopeIdOf(ofEnvelope)).toEqual(contact.id)
     expect(await verify(await access(), { keys, strangers: false })).toEqual(contact)
   })
 
-  it('contact: its clock can be wrong by one day', async () => {
+  it('its clock can be wrong by one day', async () => {
     for (const off of [-1, 0, 1]) expect(await verify(await access(keys[0], day + off))).toBeTypeOf('object')
     for (const off of [-2, 2]) expect(await verify(await access(keys[0], day + off))).toBe('bad-access')
     expect(await verify(await access(), BOTH, NOW_MS + 3 * DAY_MS)).toBe('bad-access')
   })
 
-  it('contact: an access proof is valid for one key, envelope, day and mailbox', async () => {
+  it('an access proof is valid for one key, envelope, day and mailbox', async () => {
     expect(await verify(await access(random(32)))).toBe('bad-access')
     expect(await verify(await access(), { keys: [], strangers: true })).toBe('bad-access')
     expect(await verify(await access(keys[0], day, other))).toBe('bad-access')
@@ -95,7 +95,7 @@ describe('contact', () => {
     }
   })
 
-  it('contact: an access proof is compared with every key, even after a match', async () => {
+  it('an access proof is compared with every key, even after a match', async () => {
     let macs = 0
     const hmac: Hash['hmac'] = (...parts) => {
       macs++
@@ -112,45 +112,45 @@ describe('contact', () => {
 })
 
 describe('unknown sender', () => {
-  it('unknown sender: needs a proof of work for its envelope', async () => {
+  it('needs a proof of work for its envelope', async () => {
     expect(await verify(await proven())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
   })
 
-  it('unknown sender: is refused before any computation if the owner blocks unknown senders', async () => {
+  it('is refused before any computation if the owner blocks unknown senders', async () => {
     const none = new Proxy(hash, {
       get: () => {
-        throw new Error('a hash for nothing')
+        throw new Error('nothing should have been hashed')
       },
     })
     const rules = { keys, strangers: false }
     expect(await verify(await proven(), rules, NOW_MS, { ...desk, hash: none })).toBe('blocked')
   })
 
-  it('unknown sender: a proof of work for another envelope, mailbox, purpose or edge is refused', async () => {
+  it('a proof of work for another envelope, mailbox, purpose or edge is refused', async () => {
     expect(await verify(await proven({ on: random(32) }))).toBe('bad-proof-of-work')
     expect(await verify(await proven({ to: other }))).toBe('bad-proof-of-work')
     expect(await verify(await proven({ scope: SCOPE.pass }))).toBe('bad-proof-of-work')
     const foreign = { ...desk, ring: { current: await edgeKeys(hash, random(32)) } }
     expect(await verify(await proven(), BOTH, NOW_MS, foreign)).toBe('bad-proof-of-work')
     const proof = await proven()
-    if (proof.kind !== 'proofOfWork') throw new Error('a proof of work')
+    if (proof.kind !== 'proofOfWork') throw new Error('expected a proof of work')
     expect(await verify({ ...proof, proofOfWork: new Uint8Array(64) })).toBe('bad-proof-of-work')
   })
 
-  it('unknown sender: a proof of work that is only too old has its own error', async () => {
+  it('reports an expired challenge with its own error', async () => {
     const proof = await proven()
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS)).toBeTypeOf('object')
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe('stale-proof-of-work')
   })
 })
 
-it('envelope: an invalid size is refused before the proof is checked', async () => {
+it('an invalid size is refused before the proof is checked', async () => {
   const proof = await access()
   expect(await verify(proof, BOTH, NOW_MS, desk, new Uint8Array(4_097))).toBe('malformed')
   expect(await verify(proof, BOTH, NOW_MS, desk, new Uint8Array(256 * 1_024 + 1))).toBe('too-large')
 })
 
-it('access proof: its bytes are as documented, and so are those of a challenge', async () => {
+it('the bytes of an access proof and of a challenge match the documentation', async () => {
   const text = (words: string) => new TextEncoder().encode(words)
   const dayBytes = Uint8Array.of(0, 0, day >> 8, day & 255)
   const key = keys[0] as Uint8Array

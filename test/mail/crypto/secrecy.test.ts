@@ -1,5 +1,6 @@
-// Which messages a thief can decrypt with everything that a peer has stored, its identity included. Earlier messages
-// stay secret. Later ones are secret again after both sides have had a turn.
+// Forward secrecy and post-compromise security: what a thief can decrypt with everything that a peer has
+// stored, including its identity. Earlier messages stay secret, and later ones are secret again once both
+// sides have had a turn.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -31,7 +32,7 @@ async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): 
 }
 
 describe('earlier messages', () => {
-  it('earlier messages: stay secret if all stored state is stolen', async () => {
+  it('stay secret if all stored state is stolen', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelopes: Uint8Array[] = []
     for (const text of ['first', 'again first']) envelopes.push(await alice.writes(bob, text))
@@ -51,7 +52,7 @@ describe('earlier messages', () => {
     expect(await canRead(thief, envelopes)).toEqual([])
   })
 
-  it('earlier messages: with a one-time prekey, the signed prekey alone reveals neither text nor sender', async () => {
+  it('with a one-time prekey, the signed prekey alone reveals neither text nor sender', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first')
     const thief = bob.stolen()
@@ -63,7 +64,7 @@ describe('earlier messages', () => {
     expect(await bob.reads(envelope)).toBe('first')
   })
 
-  it('earlier messages: without a one-time prekey, they are secret once the signed prekey is deleted', async () => {
+  it('without a one-time prekey, they are secret once the signed prekey is deleted', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first', { oneTime: false })
     await bob.reads(envelope)
@@ -76,7 +77,7 @@ describe('earlier messages', () => {
     expect(await canRead(bob.stolen(), [envelope])).toEqual([])
   })
 
-  it('late messages: their keys are stored for thirty days', async () => {
+  it('their keys are stored for thirty days', async () => {
     const { alice, bob } = await acquainted(suite)
     const late = await alice.writes(bob, 'late')
     await bob.reads(await alice.writes(bob, 'on time'))
@@ -88,7 +89,7 @@ describe('earlier messages', () => {
     expect(forgetOldKeys(tidied, NOW + MAIL_LATE_MS)).toBe(tidied)
   })
 
-  it('late messages: a thousand keys are stored at most, and the oldest are deleted first', async () => {
+  it('a thousand keys are stored at most, and the oldest are deleted first', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
     for (const [turn, nowMs] of [
@@ -114,7 +115,7 @@ describe('earlier messages', () => {
     ])
   })
 
-  /** Creates the keys of this many messages and never sends those. */
+  /** Advances the sending chain by this many messages without sending them. */
   async function loses(speaker: Correspondent, count: number): Promise<void> {
     const [sessionRecord] = speaker.book
     let session = sessionRecord!.sessions[0]!
@@ -122,7 +123,7 @@ describe('earlier messages', () => {
     speaker.keeps({ ...sessionRecord!, sessions: [session] })
   }
 
-  it('late messages: keys of a few turns only are stored', async () => {
+  it('stores keys for only a few past turns', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < MAIL_CHAINS_MAX + 3; turn++) {
       await alice.writes(bob, 'lost')
@@ -161,7 +162,7 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
 }
 
 describe('later messages', () => {
-  it('later messages: are secret again after each side has had a turn', async () => {
+  it('are secret again after each side has had a turn', async () => {
     const { alice, bob } = await acquainted(suite)
     const thief = bob.stolen()
     const follows = async (envelope: Uint8Array) => thief.reads(envelope)
@@ -181,7 +182,7 @@ describe('later messages', () => {
     expect([await alice.reads(his), await follows(his)]).toEqual(['his', '(not-for-us)'])
   })
 
-  it("later messages: a thief of the sender's state cannot read the answer to her next message", async () => {
+  it("a thief of the sender's state cannot read the answer to her next message", async () => {
     const { alice, bob } = await acquainted(suite)
     const thief = alice.stolen()
     await bob.reads(await alice.writes(bob, 'with fresh randomness'))
@@ -189,7 +190,7 @@ describe('later messages', () => {
     expect([await alice.reads(answer), await thief.reads(answer)]).toEqual(['to a fresh key', '(not-for-us)'])
   })
 
-  it('later messages: a stolen ratchet key reveals nothing without the root', async () => {
+  it('a stolen ratchet key reveals nothing without the root', async () => {
     const { alice, bob } = await acquainted(suite)
     await bob.reads(await alice.writes(bob, 'your turn'))
     const thief = alice.stolen()

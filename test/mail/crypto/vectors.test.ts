@@ -1,5 +1,5 @@
-// Public test vectors of HPKE-PQ for our suite. They are in a folder beside the project. Without it the test is
-// skipped.
+// The public HPKE-PQ test vectors for our cipher suite. They live in a folder next to the project, and the
+// test is skipped without it.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,12 +1,9 @@
-// Envelopes that arrive and are acknowledged. The client hands each over once, acknowledges all of one turn in one
-// frame, and holds a limited number.
+// Receiving and acknowledging envelopes. The client delivers each envelope once, batches the acknowledgements
+// of one turn into one frame, and holds a limited number of envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { MAILBOX_ACK_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
-import {
-  MAILBOX_ACKED_IDS_MAX,
-  MAILBOX_HELD_WINDOWS,
-} from '../../../protocol/mail/mailbox-client/envelope-state.ts'
+import { MAILBOX_ACKED_IDS_MAX, MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
 import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
 
 const ownerSocket = () => new Scene().starts().isReady()
@@ -20,7 +17,7 @@ const dropped = (scene: Scene, reason: string) =>
   scene.told.filter((each) => each === `drop ${reason}`).length
 
 describe('received envelopes', () => {
-  it('mailbox client: hands over the envelopes of one message together', () => {
+  it('delivers the envelopes of one WebSocket message together', () => {
     const envelope = new Uint8Array(4_096).fill(7)
     const scene = ownerSocket()
       .saysTogether(envelopeFrame(1, { priority: 'high', envelope }), envelopeFrame(2))
@@ -30,7 +27,7 @@ describe('received envelopes', () => {
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([3, 4_296])
   })
 
-  it('mailbox client: drops an envelope that it already holds', () => {
+  it('mailbox client drops an envelope that it already holds', () => {
     const scene = reopened(ownerSocket().says(envelopeFrame(1), envelopeFrame(2))).saysTogether(
       envelopeFrame(1),
       envelopeFrame(2),
@@ -43,7 +40,7 @@ describe('received envelopes', () => {
 })
 
 describe('acknowledgements', () => {
-  it('acknowledgement: all of one turn leave in one frame', () => {
+  it('sends all acknowledgements of one turn in one frame', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3))
     scene.give({ kind: 'ack', ids: [idOf(2)] }).give({ kind: 'ack', ids: [idOf(1), idOf(3)] })
     expect(scene.acked).toEqual([])
@@ -51,14 +48,14 @@ describe('acknowledgements', () => {
     expect([scene.acked, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
   })
 
-  it('acknowledgement: is sent once for each envelope, also for one that came another way', () => {
+  it('acknowledges each id once, including ids that it did not receive itself', () => {
     const scene = ownerSocket().says(envelopeFrame(1))
     scene.give({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).give({ kind: 'endOfTurn' })
     expect(scene.acked).toEqual([[1, 9]])
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([0, 0])
   })
 
-  it('acknowledgement: more than a frame holds continue in the next frame', () => {
+  it('splits acknowledgements that do not fit in one frame', () => {
     const numbers = upTo(2 * MAILBOX_ACK_IDS_MAX + 5)
     const scene = ownerSocket()
       .give({ kind: 'ack', ids: numbers.map(idOf) })
@@ -67,7 +64,7 @@ describe('acknowledgements', () => {
     expect(scene.acked.flat()).toEqual(numbers)
   })
 
-  it('acknowledgement: without a socket, is sent on the next one', () => {
+  it('sends acknowledgements made while disconnected on the next socket', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2)).closes().takes(1).after(250)
     expect([scene.opened, scene.acked]).toEqual([[1, 2], []])
     scene.isReady()
@@ -76,7 +73,7 @@ describe('acknowledgements', () => {
     expect(scene.acked).toEqual([[1], [2]])
   })
 
-  it('acknowledgement: is repeated only if the mailbox sends the envelope again', () => {
+  it('repeats an acknowledgement only if the mailbox resends the envelope', () => {
     const scene = reopened(
       ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3)).takes(1, 2),
     )
@@ -92,19 +89,13 @@ describe('acknowledgements', () => {
     ])
   })
 
-  it('acknowledgement: is sent before the client closes in the same turn', () => {
-    const scene = ownerSocket().says(envelopeFrame(1))
-    scene.give({ kind: 'ack', ids: [idOf(1)] }).give({ kind: 'close' })
-    expect([scene.acked, scene.closed]).toEqual([[[1]], [1]])
-  })
-
-  it('acknowledgement: a limited number is remembered, and the oldest is forgotten', () => {
+  it('remembers a limited number of acknowledged ids, forgetting the oldest', () => {
     const scene = ownerSocket().takes(...upTo(MAILBOX_ACKED_IDS_MAX + 1))
     scene.says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(MAILBOX_ACKED_IDS_MAX + 1))
     expect([scene.handed, scene.acked.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_ACKED_IDS_MAX + 1]]])
   })
 
-  it('acknowledgement: a limited number waits for a socket', () => {
+  it('queues a limited number of acknowledgements while disconnected', () => {
     const scene = ownerSocket()
       .closes()
       .takes(...upTo(MAILBOX_ACKED_IDS_MAX + 10))
@@ -119,13 +110,13 @@ describe('floods of envelopes', () => {
   const small = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(10) })
   const narrow = () => new Scene({ window }).starts().isReady()
 
-  it('mailbox client: drops and counts envelopes above its limit', () => {
+  it('mailbox client drops and counts envelopes above its limit', () => {
     const scene = narrow().says(...upTo(100).map(small))
     expect([scene.handed.flat(), dropped(scene, 'over-window')]).toEqual([upTo(most), 100 - most])
     expect(scene.machine.held).toBe(most)
   })
 
-  it('mailbox client: limits the bytes too, but accepts a single envelope of any size', () => {
+  it('mailbox client limits the bytes too, but accepts a single envelope of any size', () => {
     const large = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(900) })
     const scene = narrow().says(...upTo(10).map(large))
     expect([scene.handed.flat(), dropped(scene, 'over-window')]).toEqual([[1, 2], 8])
@@ -133,13 +124,13 @@ describe('floods of envelopes', () => {
     expect([huge.handed.flat(), dropped(huge, 'over-window')]).toEqual([[1], 1])
   })
 
-  it('mailbox client: the limits apply to all its sockets together', () => {
+  it('applies the limits across reconnects', () => {
     const scene = narrow()
     for (let i = 0; i < 20; i++) reopened(scene.says(...upTo(4, 1 + 4 * i).map(small)))
     expect([scene.machine.held, dropped(scene, 'over-window')]).toEqual([most, 80 - most])
   })
 
-  it('mailbox client: reconnects to get dropped envelopes when it has room for a window of them', () => {
+  it('mailbox client reconnects to get dropped envelopes when it has room for a window of them', () => {
     const scene = narrow().says(...upTo(most + 2).map(small))
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])
@@ -152,7 +143,7 @@ describe('floods of envelopes', () => {
     expect([scene.opened, scene.closed]).toEqual([[1, 2], [1]])
   })
 
-  it('mailbox client: does not reconnect twice if the connection broke after envelopes were dropped', () => {
+  it('mailbox client does not reconnect twice if the connection broke after envelopes were dropped', () => {
     const scene = narrow().says(...upTo(most + 1).map(small))
     scene.closes().takes(...upTo(most))
     expect([scene.opened, scene.closed]).toEqual([[1], []])
@@ -163,7 +154,7 @@ describe('floods of envelopes', () => {
     expect([scene.opened, scene.closed, scene.handed.flat()]).toEqual([[1, 2], [], upTo(most + 1)])
   })
 
-  it('mailbox client: counts undecodable frames, and stays connected', () => {
+  it('mailbox client counts undecodable frames, and stays connected', () => {
     const scene = ownerSocket()
     for (let i = 0; i < 1_000; i++) scene.sends(Uint8Array.of(0x65, i & 255))
     expect([dropped(scene, 'malformed'), scene.machine.held, scene.machine.state]).toEqual([

@@ -1,5 +1,5 @@
-// An owner and its mailbox socket. The test plays the mailbox, and may send any frame. The scene checks the invariants
-// of the machine.
+// A mailbox client with a scripted mailbox, which can send any frame. The scene checks the client's
+// invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
@@ -13,14 +13,10 @@ import {
   type HelloFrame,
   type MailFrame,
 } from '../../../protocol/mail/frames.ts'
-import { MailboxClientMachine } from '../../../protocol/mail/mailbox-client/machine.ts'
-import type {
-  MailboxClientConfig,
-  MailboxClientEffect,
-  MailboxClientInput,
-  ReceivedEnvelope,
-} from '../../../protocol/mail/mailbox-client/types.ts'
+import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
 import { KeptSocketScene } from '../../core/reconnecting-socket/fake-edge.ts'
+import type { MailboxClientConfig, MailboxClientEffect, MailboxClientInput } from './host.ts'
+import { MailboxClientMachine } from './host.ts'
 
 export const READY: MailFrame = {
   kind: 'ready',
@@ -82,7 +78,7 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
 
   saysTogether(...frames: MailFrame[]): this {
     const messages = messagesOf(frames.map(encodeMail))
-    if (messages.length !== 1) throw new Error('more than one message holds')
+    if (messages.length !== 1) throw new Error('the frames do not fit in one message')
     return this.sends(messages[0] as Uint8Array)
   }
 
@@ -132,7 +128,8 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
       return
     }
     const frame = decodeMail(message)
-    if (frame.kind !== 'ack' || frame.ids.length === 0) throw new Error(`${frame.kind}, or one of nothing`)
+    if (frame.kind !== 'ack' || frame.ids.length === 0)
+      throw new Error(`expected an ack frame with ids, but got ${frame.kind}`)
     this.acked.push(frame.ids.map(numberOf))
   }
 

@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client/envelope-state.ts'
+import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
 import { WINDOW, World } from './simulation.ts'
 
 type Step = (world: World) => void
@@ -95,7 +95,7 @@ function heal(world: World): void {
 }
 
 describe('mailbox client with a real mailbox', () => {
-  it('mailbox client: gets each stored envelope once, whatever fails', () => {
+  it('delivers each stored envelope exactly once under random failures', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), fc.nat(999), (steps, jitter) => {
         const world = new World(() => jitter / 1_000)
@@ -114,7 +114,7 @@ describe('mailbox client with a real mailbox', () => {
     )
   })
 
-  it('mailbox client: gets each envelope once, even if more and more urgent ones exceed its limit', () => {
+  it('gets each envelope once, even if more and more urgent ones exceed its limit', () => {
     const world = new World(() => 0.5)
     for (const priority of [...PRIORITIES].reverse()) {
       world.cut()
@@ -128,7 +128,7 @@ describe('mailbox client with a real mailbox', () => {
     expect([new Set(world.handed).size, world.handed.length, world.stillThere]).toEqual([48, 48, []])
   })
 
-  it('mailbox client: needs one socket for any number of envelopes if nothing fails', () => {
+  it('needs one socket for any number of envelopes if nothing fails', () => {
     const world = new World(() => 0.5)
     for (let i = 0; i < 200; i++) {
       world.put(PRIORITIES[i % 4] as (typeof PRIORITIES)[number], 4_096)

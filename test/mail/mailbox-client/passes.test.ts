@@ -15,14 +15,14 @@ const awaiting = () => {
 }
 
 describe('mailbox pass', () => {
-  it('mailbox pass: the socket opens when it has arrived, however long that takes', () => {
+  it('waits for a pass before opening the socket, however long that takes', () => {
     const scene = awaiting().after(3_600_000)
     expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
     scene.give({ kind: 'pass', pass: 'mine', renewAtMs: Number.POSITIVE_INFINITY }).isReady()
     expect([scene.shown, scene.told]).toEqual([['mine'], ['ready 3 50']])
   })
 
-  it('mailbox pass: is requested again after a temporary failure, and a final one ends the client', () => {
+  it('requests a pass again after a temporary failure, and gives up after a permanent one', () => {
     const scene = awaiting().give({ kind: 'noPass', forGood: false })
     expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
@@ -31,7 +31,7 @@ describe('mailbox pass', () => {
     expect([scene.told, scene.machine.wakeAtMs]).toEqual([['interrupted', 'ended no-pass'], undefined])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('mailbox pass: is replaced after %s', (refusal) => {
+  it.each(['pass-expired', 'pass-forged'] as const)('is replaced after %s', (refusal) => {
     const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
     expect(scene.told).toEqual(['passRefused pass 1'])
     expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
@@ -40,7 +40,7 @@ describe('mailbox pass', () => {
   it.each([
     ['end a client that never connected', false, 'ended'],
     ['do not end a client that the edge accepted before', true, 'connecting'],
-  ])('mailbox pass: repeated refusals %s', (_, wasReady, state) => {
+  ])('repeated refusals %s', (_, wasReady, state) => {
     const scene = new Scene().starts()
     const refused = () => {
       scene.closes(codeOf('pass-forged'))
@@ -57,14 +57,14 @@ describe('mailbox pass', () => {
   })
 })
 
-describe('renewal of a mailbox pass', () => {
+describe('mailbox pass renewal', () => {
   const renewing = () => {
     const scene = new Scene()
     scene.renewAtMs = START_MS + 60_000
     return scene.starts().isReady()
   }
 
-  it('mailbox pass: is renewed in time, and requested again if there is no answer', () => {
+  it('is renewed in time, and requested again if there is no answer', () => {
     const scene = renewing().after(59_999)
     expect(scene.passWanted).toBe(0)
     scene.after(1)
@@ -79,7 +79,7 @@ describe('renewal of a mailbox pass', () => {
     expect(scene.passWanted).toBe(3)
   })
 
-  it('mailbox pass: is not renewed while there is no socket', () => {
+  it('is not renewed while there is no socket', () => {
     const scene = renewing()
     scene.passes = 'awaited'
     scene.closes().after(100_000)

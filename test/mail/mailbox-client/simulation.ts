@@ -1,5 +1,5 @@
-// A mailbox client and its real mailbox. Their connection breaks, falls silent, or is cut when the edge restarts, and
-// the store fails at times. Messages wait until the test delivers them. Time is simulated.
+// A mailbox client connected to the real mailbox machine, in simulated time. The connection can break or go
+// silent, the edge can restart, and the store can fail. Messages stay in flight until the test delivers them.
 
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
@@ -13,12 +13,12 @@ import type {
   MailboxInput,
   StoredEnvelope,
 } from '../../../protocol/mail/mailbox/types.ts'
-import { MailboxClientMachine } from '../../../protocol/mail/mailbox-client/machine.ts'
-import type { MailboxClientEffect, MailboxClientInput } from '../../../protocol/mail/mailbox-client/types.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../mailbox/mailbox.ts'
 import { MemoryEnvelopeStore } from '../mailbox/memory-store.ts'
 import { idOf, numberOf } from './fake-mailbox.ts'
+import type { MailboxClientEffect, MailboxClientInput } from './host.ts'
+import { MailboxClientMachine } from './host.ts'
 
 export const WINDOW = { envelopes: 3, bytes: 20_000 }
 const TTL_MS = 30 * 86_400_000

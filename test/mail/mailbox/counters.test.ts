@@ -112,7 +112,7 @@ describe('mailbox settings', () => {
     expect(config.rates.contact).toEqual(DEFAULT_MAILBOX_CONFIG.rates.contact)
   })
 
-  it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])('mailbox settings: refuse %s envelopes', (given) => {
+  it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])('refuse %s envelopes', (given) => {
     expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(/^MAILBOX_MESSAGES_MAX must be/)
   })
 })

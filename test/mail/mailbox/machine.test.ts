@@ -44,7 +44,7 @@ describe('mailbox: storing envelopes', () => {
     expect(box.stored()).toEqual([1, 2])
   })
 
-  it('mailbox: recognizes an envelope that was acknowledged or has expired', () => {
+  it('recognizes an envelope that was acknowledged or has expired', () => {
     const box = new TestMailbox()
     const ended = box.put(1, { ttlMs: HOUR_MS })
     const taken = box.put(2)
@@ -70,20 +70,20 @@ describe('mailbox: storing envelopes', () => {
   })
 
   it.each([0, 1, 4 * KIB - 1, 4 * KIB + 1, 100 * KIB, 256 * KIB - 1])(
-    'mailbox: refuses an envelope of %i bytes as malformed',
+    'refuses an envelope of %i bytes as malformed',
     (bytes) => {
       expect(new TestMailbox().put(1, { bytes })).toEqual({ ok: false, reason: 'malformed', retryAfterMs: 0 })
     },
   )
 
-  it('mailbox: refuses an envelope above the largest size, and stores one of each size class', () => {
+  it('refuses an envelope above the largest size, and stores one of each size class', () => {
     const box = new TestMailbox()
     expect(box.put(1, { bytes: 256 * KIB + 1 })).toMatchObject({ reason: 'too-large' })
     for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries())
       expect(box.put(2 + at, { bytes })).toMatchObject({ ok: true })
   })
 
-  it.each([0, 15, 17, 200_000])('mailbox: refuses an id of %i bytes as malformed', (length) => {
+  it.each([0, 15, 17, 200_000])('refuses an id of %i bytes as malformed', (length) => {
     const box = new TestMailbox()
     const put = { ...putOf(1), id: new Uint8Array(length) }
     expect(box.submit(put)).toMatchObject({ ok: false, reason: 'malformed' })
@@ -133,7 +133,7 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0, oldestHour: undefined })
   })
 
-  it('envelope expiry: an expired envelope is not pushed, read or counted, even if the alarm is late', () => {
+  it('an expired envelope is not pushed, read or counted, even if the alarm is late', () => {
     const box = new TestMailbox({ envelopesMax: 4 })
     for (const n of [1, 2]) box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })

@@ -40,13 +40,13 @@ function pagedBy(box: TestMailbox, limit: number, count: number): Priority[] {
 }
 
 describe('mailbox order: weights of 4 : 2 : 1 : 0.5 between priorities', () => {
-  it.each([1, 2, 7, 64])('mailbox order: follows the weights through a window of %i', (window) => {
+  it.each([1, 2, 7, 64])('follows the weights through a window of %i', (window) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     fill(box, 100)
     expect(shares(pushedWith(box, window, 150))).toEqual([80, 40, 20, 10])
   })
 
-  it.each([1, 2, 7, 64])('mailbox order: follows the weights on pages of %i', (limit) => {
+  it.each([1, 2, 7, 64])('follows the weights on pages of %i', (limit) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     fill(box, 100)
     expect(shares(pagedBy(box, limit, 150))).toEqual([80, 40, 20, 10])
@@ -129,7 +129,7 @@ describe('mailbox order: random events', () => {
     )
   })
 
-  it('mailbox order: envelopes of one priority are sent in order of arrival', () => {
+  it('envelopes of one priority are sent in order of arrival', () => {
     fc.assert(
       fc.property(steps, (steps) => {
         const box = new TestMailbox(NO_RATE_LIMITS)

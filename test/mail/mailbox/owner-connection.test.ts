@@ -148,7 +148,7 @@ describe('owner that reconnects', () => {
   })
 })
 
-describe('sleeping mailbox', () => {
+describe('hibernating mailbox', () => {
   it('keeps the window state and pushes new envelopes', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 3, bytes: 1 << 20 })
@@ -173,7 +173,7 @@ describe('sleeping mailbox', () => {
     expect(box.numbers()).toEqual([1, 2, 3, 4, 5, 6])
   })
 
-  it('sleeping mailbox: skips nothing if an envelope arrives before the socket is restored', () => {
+  it('skips nothing if an envelope arrives before the socket is restored', () => {
     const box = new TestMailbox()
     box.owner()
     for (const n of [1, 2, 3]) box.put(n)

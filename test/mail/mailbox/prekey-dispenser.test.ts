@@ -34,7 +34,7 @@ describe('prekey dispenser', () => {
     expect(store.opened).toBe(false)
   })
 
-  it('prekey dispenser: gives out each prekey once, and reports when few are left', () => {
+  it('gives out each prekey once, and reports when few are left', () => {
     const { dispenser: drawn } = published(18)
     const draws = Array.from({ length: 19 }, () => drawn.draw(0))
     expect(draws.map((each) => each?.oneTime?.[0])).toEqual([...prekeys(18).map(({ id }) => id), undefined])

@@ -243,7 +243,7 @@ function dispatch(steps: readonly Step[]): Scenario {
 }
 
 describe('mailbox: random events', () => {
-  it('mailbox: every stored envelope reaches the owner or expires (invariants 1 to 4)', () => {
+  it('every stored envelope reaches the owner or expires (invariants 1 to 4)', () => {
     fc.assert(
       fc.property(script(HEALTHY_STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: 300 },

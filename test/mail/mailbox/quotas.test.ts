@@ -40,7 +40,7 @@ describe('mailbox quota', () => {
     if (moreUrgent !== undefined) expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
   })
 
-  it('mailbox quota: applies to bytes in the same way', () => {
+  it('applies to bytes in the same way', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, bytesMax: 4 * 1_024 * KIB })
     const large = { bytes: 256 * KIB } as const
     expect(flood(box, 1, { ...large, priority: 'low' })).toEqual({ kept: 8, why: 'over-quota' })
@@ -49,7 +49,7 @@ describe('mailbox quota', () => {
     expect(flood(box, 300, { ...large, priority: 'critical' }).kept).toBe(1)
   })
 
-  it('mailbox quota: is ten thousand envelopes or 64 MiB by default', () => {
+  it('is ten thousand envelopes or 64 MiB by default', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     expect(flood(box, 1, { priority: 'critical' }).kept).toBe(10_000)
     const wide = new TestMailbox(NO_RATE_LIMITS)
@@ -80,7 +80,7 @@ describe('mailbox quota', () => {
     expect(box.put(11, { priority: 'critical' })).toMatchObject({ ok: true })
   })
 
-  it('mailbox quota: urgent envelopes do not use the share of lower priorities while there is room', () => {
+  it('urgent envelopes do not use the share of lower priorities while there is room', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
     for (let n = 1; n <= 6; n++) box.put(n, { priority: 'critical' })
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
@@ -161,7 +161,7 @@ describe('mailbox rate limit', () => {
     expect(reasonOf(box.put(1))).toBe('ok')
   })
 
-  it('mailbox rate limit: stops a contact that floods the mailbox', () => {
+  it('stops a contact that floods the mailbox', () => {
     const small = new TestMailbox({ envelopesMax: 100_000 })
     expect(flood(small, 1, {})).toEqual({ kept: 1_000, why: 'rate-limited' })
     const large = new TestMailbox({ bytesMax: 2 ** 30 })

@@ -300,7 +300,7 @@ export function storeCompliance(name: string, inStores: InStores, { guardsIds = 
     for (const [what, test] of Object.entries(ENVELOPE_TESTS)) it(what, () => inStores(test))
     for (const [what, envelopes] of Object.entries(REFUSED)) {
       if (what.startsWith('an id') && !guardsIds) continue
-      it(`mailbox store: refuses ${what}, and keeps nothing of that insert`, () =>
+      it(`mailbox store refuses ${what}, and keeps nothing of that insert`, () =>
         inStores((stores) => keepsNothingOf(envelopes, stores)))
     }
   })

@@ -1,15 +1,17 @@
-// Tracks every envelope: its sender, the answer to its put, where it was seen, and whether it was acknowledged. Reports
-// each violation of these rules as a fault.
+// Tracks every envelope: its sender, the response to its put, where it was delivered, and whether it was
+// acknowledged. Any violation of these rules is reported as a fault.
 //
-// Order: a sender waits for each answer before it sends the next envelope to the same mailbox with the same priority.
-// These envelopes arrive for the first time in that order, without gaps. Puts that overlap have no order.
+// Order: a sender waits for each response before sending the next envelope with the same mailbox and
+// priority. Those envelopes must first arrive in that order, without gaps. Concurrent puts have no defined
+// order.
 //
-// Repetition: until it is acknowledged, an envelope may come again whenever its owner connects without a cursor of the
-// object's current run. After that, it may come again only if its sender repeated the put in a later run, because the
-// answer was lost and the object no longer remembers the envelope. Owners recognize it by its id.
+// Redelivery: an unacknowledged envelope may arrive again whenever its owner connects without a cursor from
+// the object's current run. An acknowledged one may only arrive again if its sender repeated the put in a
+// later run, because the response was lost and the object no longer remembers the id.
 //
-// Delivery: an owner with room in its window has been sent all envelopes that were answered before. If it then sends a
-// request and gets the answer, the envelopes must have arrived first. The same is true for the last page.
+// Completeness: an owner with room in its window must have been sent every envelope that was confirmed
+// earlier. So if it then makes a request, those envelopes must arrive before the response. The same holds for
+// the last page.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -27,17 +29,20 @@ export interface Tracked {
   readonly bytes: number
   attempts: number
   /** The last run of the object in which a put of it ended, with or without an answer. */
-  putUntilLife: number
+  lastPutRun: number
   putting: boolean
   answered: boolean
   delivered: boolean
   /** The run in which its owner first acknowledged it. The envelope may be deleted from then on. */
-  ackedInLife: number | undefined
+  ackedInRun: number | undefined
   /** Whether the edge has confirmed the acknowledgement. */
   taken: boolean
 }
 
-/** A socket of an owner, or its pages one after another, and the envelopes that it got in one run of the object. */
+/**
+ * One of an owner's sockets or sequences of pages, with the envelopes that it received in one run of the
+ * object.
+ */
 export interface Reading {
   /** The incarnation in its cursor, and the envelopes that came before that cursor. */
   incarnation: string | undefined
@@ -48,7 +53,7 @@ export const incarnationOf = (cursor: Uint8Array) => toBase64url(cursor.subarray
 
 export class Ledger {
   /** Number of kills of the edge or of one of its objects. Increased before each kill. */
-  life = 0
+  run = 0
   readonly faults: string[] = []
   readonly counts = {
     answered: 0,
@@ -77,11 +82,11 @@ export class Ledger {
       envelope,
       bytes: envelope.length,
       attempts: 0,
-      putUntilLife: 0,
+      lastPutRun: 0,
       putting: false,
       answered: false,
       delivered: false,
-      ackedInLife: undefined,
+      ackedInRun: undefined,
       taken: false,
     }
     this.envelopes.set(tracked.id, tracked)
@@ -94,17 +99,17 @@ export class Ledger {
     this.counts.attempts++
   }
 
-  /** The put was answered, or its answer is lost. */
+  /** Records that a put got a response, or that its response was lost. */
   putEnded(tracked: Tracked, answer?: { readonly known: boolean }): void {
     tracked.putting = false
-    tracked.putUntilLife = this.life
+    tracked.lastPutRun = this.run
     if (answer === undefined) return
     tracked.answered = true
     this.counts.answered++
     if (!tracked.delivered) this.#dueTo(tracked.owner).add(tracked)
     if (!answer.known) return
     this.counts.answeredKnown++
-    if (tracked.attempts === 1) this.fault(`${named(tracked)} was known, and had never been put`)
+    if (tracked.attempts === 1) this.fault(`${named(tracked)} was reported as known on its first put`)
   }
 
   /** Returns true if the envelope is new to the application. */
@@ -121,13 +126,13 @@ export class Ledger {
     if (tracked.owner !== owner) this.fault(`${named(tracked)} came to owner ${owner}`)
     if (tracked.priority !== frame.priority) this.fault(`${named(tracked)} came as ${frame.priority}`)
     if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope))
-      this.fault(`${named(tracked)} is not what was put`)
+      this.fault(`${named(tracked)} differs from what was put`)
     if (reading.seen.has(tracked.id) && !this.#mayBeNew(tracked))
-      this.fault(`${named(tracked)} came twice in one reading`)
+      this.fault(`${named(tracked)} arrived twice on one socket or cursor`)
     reading.seen.add(tracked.id)
     if (tracked.taken) {
       if (this.#mayBeNew(tracked)) this.counts.deliveredAgainAfterTaken++
-      else this.fault(`${named(tracked)} came after it was taken`)
+      else this.fault(`${named(tracked)} arrived after its deletion was confirmed`)
     }
     if (tracked.delivered) {
       this.counts.deliveredAgain++
@@ -142,7 +147,8 @@ export class Ledger {
     this.#dueTo(tracked.owner).delete(tracked)
     this.counts.delivered++
     const expected = this.#delivered.get(tracked.line) ?? 0
-    if (tracked.sequence !== expected) this.fault(`${named(tracked)} came first, where ${expected} was next`)
+    if (tracked.sequence !== expected)
+      this.fault(`${named(tracked)} arrived out of order; expected ${expected}`)
     this.#delivered.set(tracked.line, tracked.sequence + 1)
     if (tracked.answered) tracked.envelope = undefined
   }
@@ -156,7 +162,7 @@ export class Ledger {
    * Reports the envelopes that the mailbox skipped. They were stored before the owner asked for more, and it got none
    * of them.
    */
-  passedOver(due: readonly Tracked[]): void {
+  reportSkipped(due: readonly Tracked[]): void {
     for (const tracked of due) if (!tracked.delivered) this.fault(`${named(tracked)} was passed over`)
   }
 
@@ -170,15 +176,15 @@ export class Ledger {
    * Returns true if the envelope was sent again after the run in which it was acknowledged. The object then treats it
    * as a new one.
    */
-  #mayBeNew({ attempts, putting, putUntilLife, ackedInLife }: Tracked): boolean {
-    return attempts > 1 && ackedInLife !== undefined && (putting || putUntilLife > ackedInLife)
+  #mayBeNew({ attempts, putting, lastPutRun, ackedInRun }: Tracked): boolean {
+    return attempts > 1 && ackedInRun !== undefined && (putting || lastPutRun > ackedInRun)
   }
 
-  /** `life` is the run in which the edge receives the acknowledgement, or an earlier one. */
-  ack(ids: readonly string[], life: number): void {
+  /** `run` is the run in which the edge receives the acknowledgement, or an earlier one. */
+  ack(ids: readonly string[], run: number): void {
     for (const id of ids) {
       const tracked = this.envelopes.get(id)
-      if (tracked !== undefined) tracked.ackedInLife ??= life
+      if (tracked !== undefined) tracked.ackedInRun ??= run
     }
   }
 
@@ -197,13 +203,14 @@ export class Ledger {
     for (const tracked of this.envelopes.values()) {
       const row = onDisk.get(tracked.id)
       if (row === undefined) {
-        if (tracked.answered && tracked.ackedInLife === undefined)
+        if (tracked.answered && tracked.ackedInRun === undefined)
           this.fault(`${named(tracked)} was answered, and is not on disk`)
         continue
       }
       if (row.priority !== tracked.priority || row.bytes !== tracked.bytes)
         this.fault(`${named(tracked)} is on disk as ${row.priority} of ${row.bytes} bytes`)
-      if (tracked.taken && !this.#mayBeNew(tracked)) this.fault(`${named(tracked)} was taken, and is on disk`)
+      if (tracked.taken && !this.#mayBeNew(tracked))
+        this.fault(`${named(tracked)} is still on disk after its deletion was confirmed`)
     }
     for (const id of onDisk.keys())
       if (!this.envelopes.has(id)) this.fault(`${id} is on disk, and nobody put it`)
@@ -219,7 +226,8 @@ export class Ledger {
   /** Reports the remaining faults after all traffic has ended. */
   close(): void {
     for (const tracked of this.envelopes.values()) {
-      if (tracked.answered && !tracked.delivered) this.fault(`${named(tracked)} was answered, and never came`)
+      if (tracked.answered && !tracked.delivered)
+        this.fault(`${named(tracked)} was confirmed but never arrived`)
       if (!tracked.answered) this.fault(`${named(tracked)} was never answered`)
     }
   }

@@ -9,12 +9,12 @@ import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../proto
 import { passFor } from '../../support/passes.ts'
 import type { MailOwner } from '../participants.ts'
 import { incarnationOf, type Ledger, type Reading, type Tracked } from './ledger.ts'
-import { heardIn, sleep, type Way, type Wire } from './transport.ts'
+import { heardIn, sleep, type Transport, type Wire } from './transport.ts'
 
 export interface OwnerTerms {
   readonly number: number
   readonly owner: MailOwner
-  readonly way: Way
+  readonly way: Transport
   readonly ledger: Ledger
   readonly random: () => number
 }
@@ -38,7 +38,7 @@ const WINDOW_ENVELOPES_MIN = 16
 const WINDOW_BYTES = 2 ** 21
 
 /** Envelopes that arrived, and whose acknowledgement is not confirmed yet. */
-class Untaken {
+class Unconfirmed {
   readonly #ids = new Set<string>()
 
   get size(): number {
@@ -59,7 +59,7 @@ class Untaken {
 
 abstract class Base implements Reader {
   protected readonly terms: OwnerTerms
-  protected readonly untaken = new Untaken()
+  protected readonly untaken = new Unconfirmed()
   protected going = true
   protected hurries = false
   #ended: Promise<void> | undefined
@@ -103,17 +103,17 @@ abstract class Base implements Reader {
 }
 
 /** Envelopes that were acknowledged together, and those that were due at that time. */
-interface Lot {
+interface AckBatch {
   readonly ids: readonly string[]
   readonly due: readonly Tracked[]
 }
 
 /** An open mailbox socket, the envelopes that it got, and its acknowledgements that are not confirmed yet. */
-class Home implements Reading {
+class OwnerSocket implements Reading {
   /** The run of the edge in which it was opened. */
-  readonly life: number
+  readonly run: number
   readonly seen: Set<string>
-  readonly batches: Lot[] = []
+  readonly batches: AckBatch[] = []
   /** Acknowledged since the last request for a pass. */
   readonly unprobed: string[] = []
   probedAtMs = 0
@@ -123,8 +123,8 @@ class Home implements Reading {
   wire: Wire | undefined
   open = true
 
-  constructor(life: number, before: Reading | undefined) {
-    this.life = life
+  constructor(run: number, before: Reading | undefined) {
+    this.run = run
     this.incarnation = before?.incarnation
     this.seen = new Set(before?.seen)
   }
@@ -145,10 +145,10 @@ export class HomeOwner extends Base {
     }
   }
 
-  async #comeHome(): Promise<Home | undefined> {
+  async #comeHome(): Promise<OwnerSocket | undefined> {
     const { ledger, way, random } = this.terms
     const resumes = random() < 0.7 ? this.#cursor : undefined
-    const ownerSocket = new Home(ledger.life, resumes?.reading)
+    const ownerSocket = new OwnerSocket(ledger.run, resumes?.reading)
     const envelopes = WINDOW_ENVELOPES_MIN + Math.floor(random() * 100)
     const cursor = resumes?.bytes ?? new Uint8Array()
     const hello = { kind: 'hello', version: 1, envelopes, bytes: WINDOW_BYTES, cursor } as const
@@ -166,7 +166,7 @@ export class HomeOwner extends Base {
     }
   }
 
-  async #stay(ownerSocket: Home): Promise<void> {
+  async #stay(ownerSocket: OwnerSocket): Promise<void> {
     const { random } = this.terms
     const leaveAtMs = performance.now() + random() * STAY_MS_MAX
     while (ownerSocket.open && this.going) {
@@ -185,7 +185,7 @@ export class HomeOwner extends Base {
     if (!this.hurries && random() < 0.5) await sleep(random() * AWAY_MS_MAX)
   }
 
-  #hear(ownerSocket: Home, message: Uint8Array): void {
+  #hear(ownerSocket: OwnerSocket, message: Uint8Array): void {
     for (const frame of heardIn(message)) {
       if (frame.kind === 'envelope') this.#receiveEnvelope(ownerSocket, frame)
       if (frame.kind === 'pass') this.#confirmed(ownerSocket)
@@ -194,7 +194,7 @@ export class HomeOwner extends Base {
     }
   }
 
-  #receiveEnvelope(ownerSocket: Home, frame: EnvelopeFrame): void {
+  #receiveEnvelope(ownerSocket: OwnerSocket, frame: EnvelopeFrame): void {
     const { ledger, number } = this.terms
     const incarnation = incarnationOf(frame.cursor)
     // If the cursor was from another run of the object, everything comes again. A later restart has no such effect,
@@ -206,11 +206,14 @@ export class HomeOwner extends Base {
     this.untaken.add(toBase64url(frame.id))
   }
 
-  /** Sends an acknowledgement, and now and then a request for a pass. When that pass arrives, the envelopes before it are deleted. */
-  #take(ownerSocket: Home): void {
+  /**
+   * Sends an acknowledgement, sometimes followed by a request for a pass. The arrival of that pass confirms
+   * the earlier deletions.
+   */
+  #take(ownerSocket: OwnerSocket): void {
     const { ledger, number } = this.terms
     const ids = this.batch()
-    ledger.ack(ids, ownerSocket.life)
+    ledger.ack(ids, ownerSocket.run)
     ownerSocket.unprobed.push(...ids)
     if (ids.length > 0)
       ownerSocket.wire?.send(
@@ -222,7 +225,7 @@ export class HomeOwner extends Base {
     ownerSocket.wire?.send(Uint8Array.of(FRAME.passWanted))
   }
 
-  #confirmed(ownerSocket: Home): void {
+  #confirmed(ownerSocket: OwnerSocket): void {
     const batch = ownerSocket.batches.shift()
     if (batch === undefined) return
     const { ledger } = this.terms
@@ -231,11 +234,11 @@ export class HomeOwner extends Base {
       (sum, { ids }) => sum + ids.length,
       this.untaken.size + ownerSocket.unprobed.length,
     )
-    if (underWay < WINDOW_ENVELOPES_MIN) ledger.passedOver(batch.due)
+    if (underWay < WINDOW_ENVELOPES_MIN) ledger.reportSkipped(batch.due)
   }
 
   /** The last acknowledgements may be lost, so they are sent again. */
-  #left(ownerSocket: Home): void {
+  #left(ownerSocket: OwnerSocket): void {
     ownerSocket.open = false
     if (ownerSocket.cursor !== undefined)
       this.#cursor = { bytes: ownerSocket.cursor.slice(), reading: ownerSocket }
@@ -272,12 +275,12 @@ export class PageOwner extends Base {
     const limit = `&limit=${1 + Math.floor(random() * 60)}`
     const query = this.#cursor === undefined ? limit : `${limit}&cursor=${this.#cursor}`
     const headers = { Authorization: `Bearer ${await this.pass()}` }
-    const told = await way
+    const response = await way
       .ask(this.path('/messages') + query, { method: 'GET', headers })
       .catch(() => undefined)
-    if (told === undefined || told.status >= 429) return sleep(AGAIN_MS)
-    if (told.status !== 200) return ledger.fault(`a page was refused: ${JSON.stringify(told.body)}`)
-    const { messages, cursor, more } = told.body as PageBody
+    if (response === undefined || response.status >= 429) return sleep(AGAIN_MS)
+    if (response.status !== 200) return ledger.fault(`a page was refused: ${JSON.stringify(response.body)}`)
+    const { messages, cursor, more } = response.body as PageBody
     const incarnation = incarnationOf(fromBase64url(cursor) as Uint8Array)
     if (this.#cursor === undefined || this.#reading.incarnation !== incarnation)
       this.#reading = { incarnation, seen: new Set() }
@@ -287,20 +290,20 @@ export class PageOwner extends Base {
       ledger.deliver(number, { id: bytes[0], priority, envelope: bytes[1] }, this.#reading)
       this.untaken.add(id)
     }
-    if (!more) ledger.passedOver(due)
+    if (!more) ledger.reportSkipped(due)
   }
 
   async #take(): Promise<void> {
     const { ledger, way } = this.terms
     const batch = this.batch()
     if (batch.length === 0) return
-    ledger.ack(batch, ledger.life)
+    ledger.ack(batch, ledger.run)
     const headers = { Authorization: `Bearer ${await this.pass()}` }
     const path = this.path(`/messages/${batch.join(',')}`)
-    const told = await way.ask(path, { method: 'DELETE', headers }).catch(() => undefined)
-    if (told?.status === 200) return ledger.taken(batch)
-    if (told !== undefined && told.status < 429)
-      ledger.fault(`envelopes were not taken: ${JSON.stringify(told.body)}`)
+    const response = await way.ask(path, { method: 'DELETE', headers }).catch(() => undefined)
+    if (response?.status === 200) return ledger.taken(batch)
+    if (response !== undefined && response.status < 429)
+      ledger.fault(`the envelopes were not deleted: ${JSON.stringify(response.body)}`)
     for (const id of batch) this.untaken.add(id)
   }
 }

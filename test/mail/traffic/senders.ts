@@ -1,12 +1,12 @@
-// Senders that write to mailboxes without end. Each has a few lines, which are a mailbox and a priority. In each line
-// it sends one envelope after another, and repeats it until there is an answer.
+// Senders that write to mailboxes continuously. Each has a few flows, meaning a mailbox and a priority. In
+// each flow it sends one envelope at a time, retrying until it gets a response.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { encodePutRequest, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'
-import { sleep, type Way } from './transport.ts'
+import { sleep, type Transport } from './transport.ts'
 
 /** The result of a put. `againInMs`: the mailbox cannot store it now, or the answer is lost. */
 type Answer = { readonly known: boolean } | { readonly againInMs: number } | { readonly refused: string }
@@ -18,11 +18,11 @@ interface Putting {
 export interface SenderTerms {
   readonly number: number
   readonly lines: number
-  readonly way: Way
+  readonly way: Transport
   readonly owners: readonly MailOwner[]
   readonly ledger: Ledger
   readonly random: () => number
-  /** The longest pause between two envelopes of a line. */
+  /** The longest pause between two envelopes of a flow. */
   readonly pauseMs: number
 }
 
@@ -99,21 +99,21 @@ const NOT_NOW = ['rate-limited', 'over-quota', 'internal']
 const verdictOn = (reason: string, retryAfterMs: number): Answer =>
   NOT_NOW.includes(reason) ? { againInMs: retryAfterMs } : { refused: reason }
 
-function overHttp(way: Way): Putting {
+function overHttp(way: Transport): Putting {
   return {
     async put({ text, network }, request) {
       const what = { method: 'POST', body: encodePutRequest(request) }
-      const told = await way
+      const response = await way
         .ask(`/v1/mailboxes/${text}/messages?network=${network}`, what)
         .catch(() => undefined)
-      if (told === undefined) return NOBODY_KNOWS
-      const body = (told.body ?? {}) as {
+      if (response === undefined) return NOBODY_KNOWS
+      const body = (response.body ?? {}) as {
         readonly known?: boolean
         readonly error?: { readonly code: string; readonly retryAfterMs?: number }
       }
-      if (told.status < 300) return { known: body.known === true }
-      if (told.status >= 500) return NOBODY_KNOWS
-      return verdictOn(body.error?.code ?? `${told.status}`, body.error?.retryAfterMs ?? 0)
+      if (response.status < 300) return { known: body.known === true }
+      if (response.status >= 500) return NOBODY_KNOWS
+      return verdictOn(body.error?.code ?? `${response.status}`, body.error?.retryAfterMs ?? 0)
     },
   }
 }

@@ -7,10 +7,10 @@ import { type MailOwner, newOwner } from '../participants.ts'
 import { Ledger } from './ledger.ts'
 import { HomeOwner, PageOwner, type Reader } from './owners.ts'
 import { Sender } from './senders.ts'
-import { sleep, type Way } from './transport.ts'
+import { sleep, type Transport } from './transport.ts'
 
 export interface TrafficTerms {
-  readonly way: Way
+  readonly way: Transport
   readonly senders: number
   readonly owners: number
   readonly seed: number
@@ -45,7 +45,7 @@ export class Traffic {
     const mailboxes = await Promise.all(Array.from({ length: terms.owners }, () => newOwner()))
     for (const owner of mailboxes) {
       const body = JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: true })
-      const told = await terms.way.ask(`/v1/mailboxes/${owner.text}/access?network=${owner.network}`, {
+      const response = await terms.way.ask(`/v1/mailboxes/${owner.text}/access?network=${owner.network}`, {
         method: 'PUT',
         headers: {
           'Content-Type': 'application/json',
@@ -53,7 +53,7 @@ export class Traffic {
         },
         body: new TextEncoder().encode(body),
       })
-      if (told.status !== 204) throw new Error(`the mailbox did not open: ${told.status}`)
+      if (response.status !== 204) throw new Error(`the mailbox did not open: ${response.status}`)
     }
     return new Traffic(new Ledger(), mailboxes, terms)
   }

@@ -1,4 +1,4 @@
-// How the senders and owners of test traffic reach an edge. The same ones run in Node, over the network, and inside
+// How the test senders and owners reach an edge. The same code runs in Node over the network, and inside
 // workerd, where objects can be evicted.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
@@ -7,19 +7,19 @@ import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'
 import { decodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 
-export interface Asked {
+export interface TestRequest {
   readonly method: string
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: Uint8Array
 }
 
-export interface Told {
+export interface TestResponse {
   readonly status: number
   /** The parsed JSON. Undefined if the answer has no body. */
   readonly body: unknown
 }
 
-export interface Hearing {
+export interface SocketListener {
   message(bytes: Uint8Array): void
   closed(): void
 }
@@ -29,11 +29,11 @@ export interface Wire {
   close(): void
 }
 
-export interface Way {
+export interface Transport {
   /** Rejects if there is no answer. */
-  ask(path: string, what: Asked): Promise<Told>
+  ask(path: string, what: TestRequest): Promise<TestResponse>
   /** Rejects if the socket does not open. Calls `receiving` only after it resolves, and not after `closed`. */
-  open(path: string, protocols: readonly string[], receiving: Hearing): Promise<Wire>
+  open(path: string, protocols: readonly string[], receiving: SocketListener): Promise<Wire>
 }
 
 export type Heard = MailFrame | Frame
@@ -46,7 +46,7 @@ export function heardIn(message: Uint8Array): Heard[] {
 
 export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
 
-/** Settings of an edge without the limits that many senders on one computer would reach. */
+/** Edge settings that lift the limits which many senders on one machine would hit. */
 export const CROWDED = {
   MAILBOX_CONTACTS_PER_SECOND: 1_000_000,
   MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
@@ -59,7 +59,7 @@ export const CROWDED = {
 /** An edge that has not answered for this long is dead. */
 const SILENT_MS = 10_000
 
-export function overNetwork(url: string): Way {
+export function overNetwork(url: string): Transport {
   return {
     async ask(path, { method, headers = {}, body }) {
       const response = await fetch(url + path, {
@@ -88,7 +88,7 @@ export function overNetwork(url: string): Way {
         })
         socket.addEventListener('close', () => {
           if (open) receiving.closed()
-          else reject(new Error('it did not open'))
+          else reject(new Error('the socket did not open'))
         })
       }),
   }
