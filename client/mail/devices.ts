@@ -4,6 +4,7 @@
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { wallClockMs } from '../core/index.ts'
 import type { MailServers } from './mailboxes.ts'
 
@@ -12,24 +13,6 @@ import type { MailServers } from './mailboxes.ts'
  * more than the message.
  */
 const MAIL_DEVICE_CACHE_MS = 60_000
-
-// Addresses of individual devices. Sessions, access keys and mailboxes belong to a device rather than to a
-// peer.
-
-/**
- * `<peer>.<device>`, or just `<peer>` for an owner without a device id. A device id is random, and is
- * formatted like a PeerId.
- */
-export type DeviceAddress = string
-
-export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
-  return device === peer ? peer : `${peer}.${device}`
-}
-
-export function splitAddress(address: DeviceAddress): { readonly peer: PeerId; readonly device: PeerId } {
-  const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
-  return { peer, device }
-}
 
 /** Undefined if the edge did not answer. */
 type Addresses = readonly DeviceAddress[] | undefined

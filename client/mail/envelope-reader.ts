@@ -17,10 +17,10 @@ import {
   MAIL_PARTIALS_OF_PEER_MAX,
   MAIL_PARTS_MAX,
 } from '../../protocol/mail/limits.ts'
+import { deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { MessageOutlet } from './channel-router.ts'
-import { deviceAddress } from './devices.ts'
 import type { MailState } from './state.ts'
 import {
   type Changes,
@@ -43,15 +43,16 @@ const MAIL_INBOX_MESSAGES_MAX = 1_000
 /** Maximum number of envelopes that are decrypted and stored in one commit. */
 const MAIL_HANDLING_MAX = 64
 
-// Reassembles messages that arrive in several parts. The parts are in storage, and only their indexes and
-// sizes are in memory. The number of incomplete messages is limited, both per peer and in total.
-
 interface IncompleteMessage {
   readonly from: string
   /** Sizes of the parts, by index. */
   readonly sizes: Map<number, number>
 }
 
+/**
+ * Reassembles messages that arrive in several parts. The parts are in storage, and only their indexes and
+ * sizes are in memory. The number of incomplete messages is limited, both per peer and in total.
+ */
 class Reassembly {
   readonly #storage: Storage
   /** Keyed by peer and message id, oldest first. */
@@ -119,9 +120,6 @@ class Reassembly {
   }
 }
 
-// Received messages that the application has not handled yet. They are delivered by priority, and in arrival
-// order within a priority.
-
 /**
  * How many messages the application may be handling at once, so that handlers that never settle cannot drain
  * the whole inbox.
@@ -134,6 +132,10 @@ export interface InboxMessage extends Omit<InRecord, 'from'> {
   readonly order: number
 }
 
+/**
+ * Received messages that the application has not handled yet. They are delivered by priority, and in arrival
+ * order within a priority.
+ */
 export class Inbox {
   /** One for each priority, the most urgent first. */
   readonly #queues: readonly Queue<InboxMessage>[] = PRIORITIES.map(() => new Queue())

@@ -14,8 +14,8 @@ import {
   type PutRequest,
 } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { EdgeAccess, EdgeRequest } from '../core/index.ts'
-import { type DeviceAddress, splitAddress } from './devices.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is

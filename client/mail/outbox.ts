@@ -10,6 +10,7 @@ import { nextKind, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
+import type { DeviceAddress } from '../../protocol/mail/mailbox/devices.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
@@ -17,7 +18,7 @@ import {
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
 import { MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
-import type { DeviceAddress, DeviceDirectory } from './devices.ts'
+import type { DeviceDirectory } from './devices.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { MailServers } from './mailboxes.ts'
 import {

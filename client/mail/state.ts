@@ -17,8 +17,8 @@ import {
 import { newSessionRecord, type SessionRecord } from '../../protocol/mail/crypto/session-record.ts'
 import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, deviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
-import { type DeviceAddress, deviceAddress, splitAddress } from './devices.ts'
 import {
   ACCESS,
   type AccessRecord,
@@ -49,9 +49,6 @@ const MAIL_UNSENT_RECEIPTS_MAX = 256
  */
 const MAIL_IDS_REMEMBERED = 32_768
 
-// The ids of received messages, persisted so that a message sent both over a link and by mail is delivered
-// once, even across restarts. Ids are scoped to their sender, so one peer cannot suppress another's messages.
-
 /** How much of the sender's PeerId is stored. Matching another peer's 96-bit prefix is infeasible. */
 const SENDER_BYTES = 12
 const ENTRY_BYTES = SENDER_BYTES + MESSAGE_ID_BYTES
@@ -59,6 +56,10 @@ const ENTRY_BYTES = SENDER_BYTES + MESSAGE_ID_BYTES
 const BLOCK_ENTRIES = 256
 const BLOCKS_MAX = MAIL_IDS_REMEMBERED / BLOCK_ENTRIES
 
+/**
+ * The ids of received messages, persisted so that a message sent both over a link and by mail is delivered
+ * once, even across restarts. Ids are scoped to their sender, so one peer cannot suppress another's messages.
+ */
 class MessageIds {
   readonly #known = new Set<string>()
   readonly #blocks = new Map<number, Uint8Array[]>()
@@ -121,8 +122,7 @@ function entryOf(from: PeerId, id: Uint8Array): Uint8Array {
   return concat([parsePeerId(from).subarray(0, SENDER_BYTES), id])
 }
 
-// The id of this device. All tabs of the identity share it, and it is not included in backups.
-
+/** The id of this device. All tabs of the identity share it, and it is not included in backups. */
 export async function openDeviceId({ storage, suite }: FeatureHost): Promise<Uint8Array> {
   const known = await storage.get(DEVICE)
   if (known !== undefined) return known

@@ -1,5 +1,6 @@
-// Elects a leader among the tabs of one identity. The leader owns the mailbox connection, the outbox and the
-// encryption keys.
+// Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox connection, the
+// outbox and the encryption keys. It sends the other tabs' messages and forwards what it receives. In Node, the
+// "tabs" are the clients within one process; other processes have to wait until they are elected.
 //
 // The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be suspended
 // at any moment and resume much later with stale keys in memory. So there are three mechanisms:
@@ -16,10 +17,6 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type Alarm, type MailReceipt, nowMs, type Receipt, type Storage, setAlarm } from '../core/index.ts'
 import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
-
-// Messaging between the tabs of one identity. The leader (election.ts) sends the other tabs' messages and
-// forwards what it receives. In Node, this connects the clients within one process; other processes have to
-// wait until they are elected.
 
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 

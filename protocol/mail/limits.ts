@@ -2,8 +2,6 @@
 
 import { KIB, MIB } from '../core/base/units.ts'
 
-// Limits of mail on the client: the outbox, the inbox, and the stored state.
-
 /**
  * If a link has delivered nothing for this long, its waiting messages are also sent by mail. The peer may
  * have crashed, and detecting that takes longer than the default timeout of `send()`.

@@ -2,7 +2,7 @@
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { MAIL_REFUSALS, type MailRefusal } from '../mail/frames.ts'
+import { MAIL_REFUSALS } from '../mail/frames.ts'
 import { HOUR_MS, MINUTE_MS, roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'
@@ -169,6 +169,6 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
     behind: 0,
     total: { ...flowOf(), bytes, oldestAgeMs, known, refused: countOf(sum, 'refused') },
     priorities: byKey(PRIORITIES, flowOf),
-    refused: byKey(Object.keys(MAIL_REFUSALS) as MailRefusal[], (reason) => countOf(sum, 'refused', reason)),
+    refused: byKey([...MAIL_REFUSALS], (reason) => countOf(sum, 'refused', reason)),
   }
 }

@@ -32,7 +32,7 @@ async function proven(owner: MailOwner, envelope: Uint8Array) {
 
 async function newProofOfWork(owner: MailOwner, content = new Uint8Array()): Promise<string> {
   const { proof } = await proven(owner, content)
-  return `&proof of work=${toBase64url(proof.challenge)}.${toBase64url(proof.proofOfWork)}`
+  return `&proofOfWork=${toBase64url(proof.challenge)}.${toBase64url(proof.proofOfWork)}`
 }
 
 async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork = ''): Promise<boolean> {

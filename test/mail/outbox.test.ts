@@ -24,7 +24,7 @@ function item(id: string, to = 'bob', more: Partial<OutboxItem> = {}): OutboxIte
 function outbox() {
   const machine = new OutboxMachine(() => 0.5)
   const words = (effects: readonly OutboxEffect[]) => effects.map(wordsOf)
-  return { machine, give: (input: OutboxInput, nowMs = 0) => words(machine.receive(input, nowMs)) }
+  return { machine, dispatch: (input: OutboxInput, nowMs = 0) => words(machine.receive(input, nowMs)) }
 }
 
 function wordsOf(effect: OutboxEffect): string {
@@ -42,106 +42,106 @@ function wordsOf(effect: OutboxEffect): string {
 
 describe('outbox: messages for a mailbox', () => {
   it('stores a message, seals and sends it, and deletes it', () => {
-    const { give, machine } = outbox()
-    expect(give({ kind: 'add', item: item('a') })).toEqual(['keep a', 'seal a'])
-    expect(give({ kind: 'sealed', id: 'a', envelopes: 2 })).toEqual(['put a 0'])
-    expect(give({ kind: 'stored', id: 'a' })).toEqual(['put a 1'])
-    expect(give({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a'])
+    const { dispatch, machine } = outbox()
+    expect(dispatch({ kind: 'add', item: item('a') })).toEqual(['persist a', 'seal a'])
+    expect(dispatch({ kind: 'sealed', id: 'a', envelopes: 2 })).toEqual(['put a 0'])
+    expect(dispatch({ kind: 'stored', id: 'a' })).toEqual(['put a 1'])
+    expect(dispatch({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a'])
     expect(machine.size).toBe(0)
     expect(machine.wakeAtMs).toBeUndefined()
   })
 
   it('continues a message from before a restart, and does not store it again', () => {
-    const { give } = outbox()
+    const { dispatch } = outbox()
     const left = item('a', 'bob', { sealed: { envelopes: 3, stored: 1 } })
-    expect(give({ kind: 'add', item: left, persisted: true })).toEqual(['put a 1'])
+    expect(dispatch({ kind: 'add', item: left, persisted: true })).toEqual(['put a 1'])
   })
 
   it('fails a message when it expires, in any state', () => {
-    const { give, machine } = outbox()
-    give({ kind: 'add', item: item('a', 'bob', { expiresAtMs: 1_000 }) })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
+    const { dispatch, machine } = outbox()
+    dispatch({ kind: 'add', item: item('a', 'bob', { expiresAtMs: 1_000 }) })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
     expect(machine.wakeAtMs).toBe(1_000)
-    expect(give({ kind: 'wake' }, 999)).toEqual([])
-    expect(give({ kind: 'wake' }, 1_000)).toEqual(['failed a: timeout', 'forget a'])
-    expect(give({ kind: 'stored', id: 'a' }, 1_001)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 999)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 1_000)).toEqual(['failed a: timeout', 'forget a'])
+    expect(dispatch({ kind: 'stored', id: 'a' }, 1_001)).toEqual([])
   })
 })
 
 describe('outbox: messages that a link is sending', () => {
   it('does not store a message if the link is quick', () => {
-    const { give } = outbox()
-    expect(give({ kind: 'add', item: item('a'), held: true })).toEqual([])
-    expect(give({ kind: 'cancel', id: 'a' }, MAIL_PERSIST_AFTER_MS - 1)).toEqual(['forget a'])
+    const { dispatch } = outbox()
+    expect(dispatch({ kind: 'add', item: item('a'), held: true })).toEqual([])
+    expect(dispatch({ kind: 'cancel', id: 'a' }, MAIL_PERSIST_AFTER_MS - 1)).toEqual(['forget a'])
   })
 
   it('stores a message if the link is slow, and sends it to the mailbox if the link fails', () => {
-    const { give, machine } = outbox()
-    give({ kind: 'add', item: item('a'), held: true })
-    give({ kind: 'add', item: item('b'), held: true })
+    const { dispatch, machine } = outbox()
+    dispatch({ kind: 'add', item: item('a'), held: true })
+    dispatch({ kind: 'add', item: item('b'), held: true })
     expect(machine.wakeAtMs).toBe(MAIL_PERSIST_AFTER_MS)
-    expect(give({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual(['keep a b'])
-    expect(give({ kind: 'release', id: 'b' }, 500)).toEqual(['seal b'])
-    expect(give({ kind: 'cancel', id: 'a' }, 501)).toEqual(['forget a'])
+    expect(dispatch({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual(['persist a b'])
+    expect(dispatch({ kind: 'release', id: 'b' }, 500)).toEqual(['seal b'])
+    expect(dispatch({ kind: 'cancel', id: 'a' }, 501)).toEqual(['forget a'])
   })
 })
 
 describe('outbox: a page that may close at any moment', () => {
   it('stores the messages held by links immediately, and only once', () => {
-    const { give } = outbox()
-    give({ kind: 'add', item: item('a'), held: true })
-    give({ kind: 'add', item: item('b', 'carol'), held: true })
-    expect(give({ kind: 'ending' })).toEqual(['keep a b'])
-    expect(give({ kind: 'ending' })).toEqual([])
-    expect(give({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual([])
+    const { dispatch } = outbox()
+    dispatch({ kind: 'add', item: item('a'), held: true })
+    dispatch({ kind: 'add', item: item('b', 'carol'), held: true })
+    expect(dispatch({ kind: 'ending' })).toEqual(['persist a b'])
+    expect(dispatch({ kind: 'ending' })).toEqual([])
+    expect(dispatch({ kind: 'wake' }, MAIL_PERSIST_AFTER_MS)).toEqual([])
   })
 })
 
 describe('outbox: order of messages', () => {
   it('keeps the order for each peer and priority, and does not delay other messages', () => {
-    const { give } = outbox()
-    expect(give({ kind: 'add', item: item('a') })).toContain('seal a')
-    expect(give({ kind: 'add', item: item('b') })).not.toContain('seal b')
-    expect(give({ kind: 'add', item: item('c', 'bob', { priority: 'high' }) })).toContain('seal c')
-    expect(give({ kind: 'add', item: item('d', 'carol') })).toContain('seal d')
-    expect(give({ kind: 'sealed', id: 'a', envelopes: 1 })).toEqual(['put a 0'])
-    expect(give({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a', 'seal b'])
+    const { dispatch } = outbox()
+    expect(dispatch({ kind: 'add', item: item('a') })).toContain('seal a')
+    expect(dispatch({ kind: 'add', item: item('b') })).not.toContain('seal b')
+    expect(dispatch({ kind: 'add', item: item('c', 'bob', { priority: 'high' }) })).toContain('seal c')
+    expect(dispatch({ kind: 'add', item: item('d', 'carol') })).toContain('seal d')
+    expect(dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })).toEqual(['put a 0'])
+    expect(dispatch({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a', 'seal b'])
   })
 
   it('a message waits for an earlier one that will be tried again', () => {
-    const { give, machine } = outbox()
-    give({ kind: 'add', item: item('a') })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
-    give({ kind: 'add', item: item('b') })
-    expect(give({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 5_000 })).toEqual([])
+    const { dispatch, machine } = outbox()
+    dispatch({ kind: 'add', item: item('a') })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
+    dispatch({ kind: 'add', item: item('b') })
+    expect(dispatch({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 5_000 })).toEqual([])
     expect(machine.wakeAtMs).toBe(5_000)
-    expect(give({ kind: 'wake' }, 5_000)).toEqual(['put a 0'])
+    expect(dispatch({ kind: 'wake' }, 5_000)).toEqual(['put a 0'])
   })
 
   it('sets no timer for a message that waits for another one, or for a free slot', () => {
-    const { give, machine } = outbox()
+    const { dispatch, machine } = outbox()
     const failsOnce = (id: string, to: string) => {
-      give({ kind: 'add', item: item(id, to) })
-      give({ kind: 'sealed', id, envelopes: 1 })
-      give({ kind: 'refused', id, reason: 'internal', retryAfterMs: 0 })
+      dispatch({ kind: 'add', item: item(id, to) })
+      dispatch({ kind: 'sealed', id, envelopes: 1 })
+      dispatch({ kind: 'refused', id, reason: 'internal', retryAfterMs: 0 })
     }
-    give({ kind: 'add', item: item('a'), held: true })
+    dispatch({ kind: 'add', item: item('a'), held: true })
     failsOnce('b', 'bob')
     expect(machine.wakeAtMs).toBeLessThan(FAR_MS)
-    expect(give({ kind: 'release', id: 'a' })).toEqual(['keep a', 'seal a']) // Before b, because it was added first.
+    expect(dispatch({ kind: 'release', id: 'a' })).toEqual(['persist a', 'seal a']) // Before b, because it was added first.
     expect(machine.wakeAtMs).toBe(FAR_MS)
-    for (let i = 0; i < MAIL_PUTS_MAX - 2; i++) give({ kind: 'add', item: item(`${i}`, `peer ${i}`) })
+    for (let i = 0; i < MAIL_PUTS_MAX - 2; i++) dispatch({ kind: 'add', item: item(`${i}`, `peer ${i}`) })
     failsOnce('c', 'carol')
     expect(machine.wakeAtMs).toBeLessThan(FAR_MS)
-    give({ kind: 'add', item: item('d', 'dave') })
+    dispatch({ kind: 'add', item: item('d', 'dave') })
     expect(machine.wakeAtMs).toBe(FAR_MS)
   })
 
   it('sends a limited number of messages at once', () => {
-    const { give } = outbox()
+    const { dispatch } = outbox()
     let sealing = 0
     for (let i = 0; i < 2 * MAIL_PUTS_MAX; i++)
-      sealing += give({ kind: 'add', item: item(`m${i}`, `peer ${i}`) }).filter((word) =>
+      sealing += dispatch({ kind: 'add', item: item(`m${i}`, `peer ${i}`) }).filter((word) =>
         word.startsWith('seal'),
       ).length
     expect(sealing).toBe(MAIL_PUTS_MAX)
@@ -150,10 +150,10 @@ describe('outbox: order of messages', () => {
 
 describe('outbox: refusals', () => {
   const refused = (reason: MailRefusal | 'unreachable') => {
-    const { give, machine } = outbox()
-    give({ kind: 'add', item: item('a') })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
-    const words = give({ kind: 'refused', id: 'a', reason, retryAfterMs: 0 })
+    const { dispatch, machine } = outbox()
+    dispatch({ kind: 'add', item: item('a') })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
+    const words = dispatch({ kind: 'refused', id: 'a', reason, retryAfterMs: 0 })
     return { words, left: machine.size }
   }
 
@@ -178,38 +178,38 @@ describe('outbox: refusals', () => {
   })
 
   it('keeps receipts that a quota refused, and sends them again', () => {
-    const { give } = outbox()
-    give({ kind: 'add', item: item('a', 'bob', { isReceipt: true }) })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
-    expect(give({ kind: 'refused', id: 'a', reason: 'quota', retryAfterMs: 0 })).toEqual([])
-    expect(give({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
+    const { dispatch } = outbox()
+    dispatch({ kind: 'add', item: item('a', 'bob', { isReceipt: true }) })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
+    expect(dispatch({ kind: 'refused', id: 'a', reason: 'quota', retryAfterMs: 0 })).toEqual([])
+    expect(dispatch({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
   it('waits for the requested time, up to a maximum', () => {
-    const { give, machine } = outbox()
-    give({ kind: 'add', item: item('a') })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
-    give({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 1e300 })
+    const { dispatch, machine } = outbox()
+    dispatch({ kind: 'add', item: item('a') })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
+    dispatch({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 1e300 })
     expect(machine.wakeAtMs).toBe(MAIL_RETRY_MAX_MS)
-    expect(give({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
+    expect(dispatch({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
   it('a message fails after several refused proofs', () => {
-    const { give } = outbox()
-    give({ kind: 'add', item: item('a') })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
+    const { dispatch } = outbox()
+    dispatch({ kind: 'add', item: item('a') })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
     let words: string[] = []
     for (let i = 0; i < MAIL_PROOFS_MAX; i++)
-      words = give({ kind: 'refused', id: 'a', reason: 'bad-access', retryAfterMs: 0 })
+      words = dispatch({ kind: 'refused', id: 'a', reason: 'bad-access', retryAfterMs: 0 })
     expect(words).toEqual(['failed a: refused', 'forget a'])
   })
 
   it('if the edge was unreachable, sends again as soon as the network changes', () => {
-    const { give } = outbox()
-    give({ kind: 'add', item: item('a') })
-    give({ kind: 'sealed', id: 'a', envelopes: 1 })
-    give({ kind: 'refused', id: 'a', reason: 'unreachable', retryAfterMs: 0 })
-    expect(give({ kind: 'networkChanged' }, 1)).toEqual(['put a 0'])
+    const { dispatch } = outbox()
+    dispatch({ kind: 'add', item: item('a') })
+    dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
+    dispatch({ kind: 'refused', id: 'a', reason: 'unreachable', retryAfterMs: 0 })
+    expect(dispatch({ kind: 'networkChanged' }, 1)).toEqual(['put a 0'])
   })
 })
 

@@ -111,10 +111,7 @@ const QueueStats = object(
     total: object({ ...flow, bytes: count, oldestAgeMs: nullable(ms), known: count, refused: count }),
     priorities: perPriority(object(flow)),
     refused: object(
-      Object.fromEntries(Object.keys(MAIL_REFUSALS).map((reason) => [reason, count])) as Record<
-        MailRefusal,
-        typeof count
-      >,
+      Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, count])) as Record<MailRefusal, typeof count>,
     ),
     staleMsMax: described('How old the sum may be. It grows with the number of mailboxes', ms),
   },

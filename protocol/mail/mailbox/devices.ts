@@ -6,7 +6,7 @@ import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/ident
 import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
 
 // Names of mailbox objects. A name consists of the network and the owner's id, so the object can read both
-// from it. The mailboxes of additional devices append their slot (device-list.ts).
+// from it. The mailboxes of additional devices append their slot.
 
 export interface MailboxAddress {
   readonly network: string
@@ -46,4 +46,19 @@ export function slotFor(devices: readonly ListedDevice[], id: string): number {
 export function activeDevices(devices: readonly ListedDevice[]): string[] {
   const latestMs = Math.max(...devices.map(({ seenAtMs }) => seenAtMs))
   return devices.filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_DEVICE_IDLE_MS).map(({ id }) => id)
+}
+
+/**
+ * `<peer>.<device>`, or just `<peer>` for an owner without a device id. A device id is random, and is
+ * formatted like a PeerId.
+ */
+export type DeviceAddress = string
+
+export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
+  return device === peer ? peer : `${peer}.${device}`
+}
+
+export function splitAddress(address: DeviceAddress): { readonly peer: PeerId; readonly device: PeerId } {
+  const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
+  return { peer, device }
 }

@@ -41,7 +41,7 @@ describe('mailbox counters', () => {
     expect(events).toBeGreaterThan(0)
     machine.counters.all()
     expect(machine.counters.events).toBe(events)
-    machine.counters.noteRefused('bad-proof-of-work')
+    machine.counters.note('delivered', 'low')
     expect(machine.counters.events).toBeGreaterThan(events)
   })
 
