@@ -124,6 +124,5 @@ it('charges spaced DHT values for all their rows but the one report that the all
   const { rowsWritten, by } = await quiet.meters()
   const upkeep = by.rowsWritten['Bookkeeper#metrics.reportIsolate'] ?? 0
   const charged = (await ledger(quiet)).rowsToday - before.rowsToday
-  console.log('MEASURED', rowsWritten, charged, JSON.stringify(by.rowsWritten))
   expect(rowsWritten - upkeep).toBeLessThanOrEqual(charged + count)
 })

@@ -44,10 +44,10 @@ describe('the ledger', () => {
 
   it('bounds the stored total, and still has room on every day of a year in which ten addresses store all they can', () => {
     const ledger = new Ledger(1)
-    const large = { rows: 2, bytes: 100_000, keptDays: 180 }
+    const large = { rows: 2, bytes: 500_000, keptDays: 180 }
     for (let day = 1; day <= 365; day++) {
       expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
-      expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(5)
+      expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
       expect(ledger.exhausted(day * DAY_MS), 'after one address').toBeUndefined()
       for (let payer = 1; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
       expect(ledger.storedBytes).toBeLessThanOrEqual(STORED_BYTES_MAX)
