@@ -8,8 +8,8 @@ import type { ShardRequest } from './types.ts'
 
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
-/** In every shard, a write and its later sweep each update the owner's usage and set an alarm. Reporting the sweep adds a row. */
-const ROWS_PER_SHARD = 5
+/** In every shard, a write and its later sweep each update the owner's usage, set an alarm and report. Measured for writes that share none of these. */
+const ROWS_PER_SHARD = 8
 /** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
 /** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */
