@@ -98,7 +98,7 @@ it('writes no row for each refused mail, once the address has used up its allowa
   expect((await scarce.meters()).rowsWritten).toBeLessThan(8)
 })
 
-it('charges spaced DHT values for all their rows but the one report that the allowance for metrics covers', async () => {
+it('charges spaced DHT values for the rows of their shards, and for the report of each sweep', async () => {
   await using quiet = await startCloudEdge({ cloud: { latencyMs: 0 } })
   const [url, peer, count] = [quiet.url, await newOwner(), 6]
   const put = async (ttlS: number) => {
@@ -121,8 +121,11 @@ it('charges spaced DHT values for all their rows but the one report that the all
     await quiet.advance(300_000)
   }
   await quiet.advance(7_200_000)
-  const { rowsWritten, by } = await quiet.meters()
-  const upkeep = by.rowsWritten['Bookkeeper#metrics.reportIsolate'] ?? 0
-  const charged = (await ledger(quiet)).rowsToday - before.rowsToday
-  expect(rowsWritten - upkeep).toBeLessThanOrEqual(charged + count)
+  const written = (await quiet.meters()).by.rowsWritten
+  // The other rows of the metrics, such as their history, have bounds of their own.
+  const own = Object.entries(written).filter(([label]) => !label.includes('#metrics.'))
+  const rows = own.reduce((sum, [, each]) => sum + each, count)
+  expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(
+    (await ledger(quiet)).rowsToday - before.rowsToday,
+  )
 })
