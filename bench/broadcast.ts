@@ -1,6 +1,6 @@
 // Broadcast: members of a room of 100 send 200 bytes to all others. Costs are per delivery, because each message has 99 of them.
 
-import { encode } from '../protocol/core/wire/codec.ts'
+import { encode } from '../protocol/core/wire/frames.ts'
 import {
   type Benchmark,
   type Effort,

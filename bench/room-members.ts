@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
 import { framesOf } from '../protocol/core/wire/batch.ts'
-import { decode, encode } from '../protocol/core/wire/codec.ts'
+import { decode, encode } from '../protocol/core/wire/frames.ts'
 import { FRAME, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { offerOf } from '../test/support/passes.ts'
 import type { Server } from './server.ts'

@@ -15,7 +15,7 @@ import type {
 } from './types.ts'
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-export type { Share } from '../../protocol/core/base/shares.ts'
+export type { Share } from '../../protocol/core/base/traffic.ts'
 export type {
   HeldLink,
   Holder,

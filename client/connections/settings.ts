@@ -1,7 +1,7 @@
 // Checks the settings that an application gives to `configure()`.
 
 import { CHOICES, type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
-import { SHARES } from '../../protocol/core/base/shares.ts'
+import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
 

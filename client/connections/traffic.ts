@@ -11,7 +11,7 @@ import type {
 import { encodeFrame, type Frame, keyOf, tabOf } from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { Share } from '../../protocol/core/base/shares.ts'
+import type { Share } from '../../protocol/core/base/traffic.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs, type StreamShaper } from '../core/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 

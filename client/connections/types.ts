@@ -3,7 +3,7 @@
 import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
-import type { Share } from '../../protocol/core/base/shares.ts'
+import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { Endpoint } from '../core/index.ts'
 
 export interface HeldLink extends Disposable {

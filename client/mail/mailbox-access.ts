@@ -1,7 +1,7 @@
 // Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each
 // envelope.
 
-import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'

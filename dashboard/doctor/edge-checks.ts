@@ -6,7 +6,7 @@ import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
-import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
+import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,

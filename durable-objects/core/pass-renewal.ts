@@ -6,7 +6,7 @@ import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintGranted } from '../../protocol/core/admission/pass.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { encode } from '../../protocol/core/wire/codec.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 
 export class PassRenewal {

@@ -1,6 +1,6 @@
 // Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
 
-import { encode } from '../../protocol/core/wire/codec.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,

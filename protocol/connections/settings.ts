@@ -1,6 +1,6 @@
 // The numbers of the feature, with their defaults. An application changes them with `configure()`.
 
-import type { Share } from '../core/base/shares.ts'
+import type { Share } from '../core/base/traffic.ts'
 
 export interface ShareSettings {
   /** Shares that have data waiting divide the line in this ratio. */

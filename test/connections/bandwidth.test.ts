@@ -5,7 +5,7 @@ import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import type { BandwidthInput, Request } from '../../protocol/connections/bandwidth/types.ts'
 import { WAITING_MESSAGES_MAX } from '../../protocol/connections/limits.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
-import { SHARES } from '../../protocol/core/base/shares.ts'
+import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'
 
 type Message = Partial<Request> & { readonly forOthers?: boolean }

@@ -1,7 +1,7 @@
 // Tests the size limits of DHT records, which both the encoder and the decoder enforce.
 
 import { describe, expect, it } from 'vitest'
-import { MESSAGE_BYTES_MAX } from '../../protocol/core/wire/limits.ts'
+import { MESSAGE_BYTES_MAX } from '../../protocol/core/wire/batch.ts'
 import {
   DHT_IPNS_BYTES_MAX,
   DHT_NAME_BYTES_MAX,

@@ -16,7 +16,7 @@ import {
 } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import type { Waypost } from '../../client/index.ts'
-import { tryDecode } from '../../protocol/core/wire/codec.ts'
+import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'

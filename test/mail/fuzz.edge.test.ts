@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { encode } from '../../protocol/core/wire/codec.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encodeMail, encodePutRequest, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'

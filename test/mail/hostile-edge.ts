@@ -4,7 +4,7 @@
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../protocol/core/admission/layout.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -14,14 +14,7 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { joinBundle, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  CURSOR_BYTES,
-  encodeMail,
-  type MailFrame,
-  type PutRequest,
-  tryDecodeMail,
-  tryDecodePutRequest,
-} from '../../protocol/mail/frames.ts'
+import { CURSOR_BYTES, encodeMail, type MailFrame, type PutRequest, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
 import { passFor } from '../support/passes.ts'
 
 export interface HostileEnvelope {

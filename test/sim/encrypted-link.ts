@@ -159,7 +159,7 @@ export class KeyedLink {
         return this.#dropped(effect.reason)
       case 'deliverDatagram':
       case 'directSilent':
-      case 'directHeard':
+      case 'directResponsive':
         return
     }
   }

@@ -84,7 +84,7 @@ export class LinkHost {
         return this.#world.trace(this.#name, `drop ${effect.reason}`)
       case 'deliverDatagram':
       case 'directSilent':
-      case 'directHeard':
+      case 'directResponsive':
         return
     }
   }

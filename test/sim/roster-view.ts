@@ -5,7 +5,7 @@
 
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
-import type { Frame, LeftFrame, RosterMember } from '../../protocol/core/wire/frames.ts'
+import type { Frame, FrameOf, RosterMember } from '../../protocol/core/wire/frames.ts'
 import { toHex } from '../core/wire/notation.ts'
 
 export class RosterView {
@@ -73,7 +73,7 @@ export class RosterView {
     this.members.set(member.address, member)
   }
 
-  #remove({ address, reason }: LeftFrame): void {
+  #remove({ address, reason }: FrameOf<'left'>): void {
     const member = this.members.get(address)
     if (member === undefined) throw new Error(`${address} left (${reason}) and was not here`)
     this.members.delete(address)

@@ -2,16 +2,15 @@
 // so they need no proof of work. This module also builds the subprotocols of raw sockets. It runs
 // in Node and in workerd.
 
-import { audienceOf } from '../../protocol/core/admission/audience.ts'
+import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
-import { joinSubprotocols } from '../../protocol/core/room/join-subprotocols.ts'
+import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
 /** The signing secret of edges in tests and benchmarks. No deployment has it. */

@@ -2,7 +2,7 @@
 // and the administrator might share that address.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
+import { equalMacs } from '../../protocol/core/crypto/suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { recordAdminRequest } from './audit.ts'

@@ -2,13 +2,10 @@
 //
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
 
-import { audienceOf } from '../../protocol/core/admission/audience.ts'
-import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
-import { SCOPE } from '../../protocol/core/admission/layout.ts'
-import { CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/admission/pass.ts'
-import { decidePass, type GivenPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
+import { audienceOf, CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/admission/pass.ts'
+import { makeChallenge, type AdmissionRefusal, SCOPE } from '../../protocol/core/admission/challenge.ts'
+import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
-import type { AdmissionRefusal } from '../../protocol/core/admission/refusals.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { sessionOf } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
@@ -64,7 +61,7 @@ export async function issuePass(
   c: EdgeContext,
   body: Uint8Array,
   socket?: Uint8Array,
-): Promise<GivenPass | AdmissionRefusal> {
+): Promise<IssuedPass | AdmissionRefusal> {
   const { env } = c
   const context = await admissionContext(env)
   const nowMs = Date.now()

@@ -1,7 +1,6 @@
 // Routes of a mailbox: its socket, the prekeys that its owner publishes, and the access rules for senders.
 
-import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
-import { SCOPE } from '../../protocol/core/admission/layout.ts'
+import { makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'

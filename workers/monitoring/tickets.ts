@@ -3,7 +3,7 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
+import { equalMacs } from '../../protocol/core/crypto/suite.ts'
 import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
 import { TICKET_VALID_HOURS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'

@@ -1,6 +1,6 @@
 // A path carries bytes to one tab of a peer: through a room, or directly. A link uses all its paths alike.
 
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'

@@ -1,10 +1,10 @@
 // Types that the parts of the client share, and what `status().report` holds.
 
-import type { Share } from '../../../protocol/core/base/shares.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
-import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ByteStream, Contact, RoomState, Via } from '../api.ts'
 

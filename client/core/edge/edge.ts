@@ -1,7 +1,7 @@
 // One edge, as the client uses it: its address, and the pass that admits the client there.
 
-import { audienceOf } from '../../../protocol/core/admission/audience.ts'
-import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/layout.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass.ts'
+import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
 import {
   encodePassRequest,

@@ -2,7 +2,7 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
-import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
+import type { ReferredEdge } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   EDGE_REFERRERS_MAX,
   REFERRED_EDGE_KEPT_MS,

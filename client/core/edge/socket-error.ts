@@ -1,7 +1,7 @@
 // The error that says why a room ended.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { EndReason } from '../../../protocol/core/room/client/types.ts'
+import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 
 export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
   const known = cause instanceof WaypostError ? cause : undefined

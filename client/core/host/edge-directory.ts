@@ -1,6 +1,6 @@
 // The edges as features use them: requests and sockets to each, and which edges there are.
 
-import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
+import type { ReferredEdge } from '../../../protocol/core/edge/bootstrap.ts'
 import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { On } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
@@ -9,12 +9,7 @@ import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { edgeUrl } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
-import {
-  mayUseLearntEdges,
-  rankReferredEdges,
-  readReferredEdges,
-  storeReferredEdges,
-} from '../edge/referred-edges.ts'
+import { mayUseLearntEdges, rankReferredEdges, readReferredEdges, storeReferredEdges } from '../edge/referred-edges.ts'
 
 export interface EdgeAccess {
   readonly url: URL

@@ -1,6 +1,6 @@
 // The interface between the client and its features. A feature gets its host from `hostOf(waypost, 'name')` and needs no other object of the core.
 
-import type { Share } from '../../../protocol/core/base/shares.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { MailReceipt, SendOptions, Via } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'

@@ -4,7 +4,7 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import {
@@ -399,7 +399,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         // If our network is gone, the sockets of rooms are dead too, and have not noticed.
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
         return this.#negotiation?.dispatch({ kind: 'silent' })
-      case 'directHeard':
+      case 'directResponsive':
         return this.#negotiation?.dispatch({ kind: 'heard' })
       case 'drop':
         return this.dropped(effect.reason)

@@ -2,9 +2,9 @@
 // of the paths.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { HandshakeDrop } from '../../../protocol/core/session/handshake/drops.ts'
+import type { HandshakeDrop } from '../../../protocol/core/session/handshake/session.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
@@ -15,15 +15,10 @@ import {
   REKEY_BYTES,
   REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
-import type {
-  KeyExchangeEffect,
-  KeyExchangeInput,
-} from '../../../protocol/core/session/key-exchange/types.ts'
-import type { RecordDrop } from '../../../protocol/core/session/records/drops.ts'
+import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput } from '../../../protocol/core/session/key-exchange/machine.ts'
+import type { RecordDrop, OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/session/records/key-update.ts'
 import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/session/records/layout.ts'
-import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'

@@ -3,7 +3,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/types.ts'
+import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api.ts'

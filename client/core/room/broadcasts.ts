@@ -2,7 +2,7 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
-import type { BroadcastEffect } from '../../../protocol/core/group-encryption/types.ts'
+import type { BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
@@ -66,12 +66,12 @@ export class Broadcasts {
   }
 
   receive(from: string, payload: Uint8Array): void {
-    void this.#perform(this.#session.heardRoom(from, payload, nowMs()))
+    void this.#perform(this.#session.receiveFrame(from, payload, nowMs()))
   }
 
   /** Receives a message about keys from the link to a member. Resolves when the link may forget the message. */
   receiveFromLink(from: string, bytes: Uint8Array): Promise<void> {
-    return this.#perform(this.#session.heardService(from, bytes, nowMs()))
+    return this.#perform(this.#session.receiveService(from, bytes, nowMs()))
   }
 
   /** Resolves when the frames that have arrived so far are delivered or dropped, or are waiting for a key. */

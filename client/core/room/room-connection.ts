@@ -2,15 +2,9 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { RoomClientMachine } from '../../../protocol/core/room/client/machine.ts'
+import { RoomClientMachine, type BroadcastReport, type EndReason, type RoomClientEffect, type RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type {
-  BroadcastReport,
-  EndReason,
-  RoomClientEffect,
-  RoomClientInput,
-} from '../../../protocol/core/room/client/types.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'

@@ -4,7 +4,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { BroadcastReport } from '../../../protocol/core/room/client/types.ts'
+import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
 import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import {
   encodeRepair,
@@ -128,7 +128,7 @@ export class RoomDelivery {
     this.#members.set(member, tab)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
     this.#outbox.dispatch({ kind: 'added', member })
-    if (tab.cameWhileAway) this.#inbox.dispatch({ kind: 'cameWhileAway', member })
+    if (tab.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
   }
 
   /** We send the member nothing more. */

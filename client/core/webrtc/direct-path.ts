@@ -1,7 +1,7 @@
 // The interface between the negotiation of a link and the connections that it makes. Browsers use WebRTC. A feature may bring others.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'

@@ -2,15 +2,10 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
-import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
-import type {
-  NegotiationConfig,
-  NegotiationEffect,
-  NegotiationInput,
-} from '../../../protocol/core/webrtc/negotiation/types.ts'
+import { NegotiationMachine, type NegotiationConfig, type NegotiationEffect, type NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { encode, tryDecode } from '../../../protocol/core/wire/codec.ts'
+import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, Endpoint } from '../base/types.ts'

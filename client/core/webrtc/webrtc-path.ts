@@ -10,7 +10,7 @@ import {
   CHANNEL_LOW_BYTES,
   CONNECTIONS_MAX,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
+import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import { bothEnds } from '../base/path.ts'
 import { type Connector, DATA_CHANNELS, type DirectPath, type DirectPathListener } from './direct-path.ts'
 import { withCurrentRole } from './dtls-role.ts'

@@ -2,7 +2,7 @@
 // lends its part to the others. Within a share, priorities take turns 4 : 2 : 1 : 0.5.
 
 import { PriorityQueue } from '../../core/base/priority-queue.ts'
-import { SHARES, type Share } from '../../core/base/shares.ts'
+import { SHARES, type Share } from '../../core/base/traffic.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import type { Request } from './types.ts'

@@ -1,7 +1,7 @@
 // Inputs and effects of the bandwidth machine.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
-import type { Share } from '../../core/base/shares.ts'
+import type { Share } from '../../core/base/traffic.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
 export interface BandwidthConfig {

@@ -6,18 +6,42 @@
 // of the resource. It shows before any hash is computed that a challenge was made for something else.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
-import { equalMacs } from '../crypto/equal-macs.ts'
-import type { Hash } from '../crypto/suite.ts'
+import { equalMacs, type Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
-import { CHALLENGE_BYTES, SCOPE, type Scope } from './layout.ts'
-import {
-  CHALLENGE_EARLY_MS,
-  CHALLENGE_LIFETIME_MS,
-  CLIENT_CHALLENGE_MS,
-  PROOF_OF_WORK_BITS_MAX,
-  PROOF_OF_WORK_PUZZLES,
-} from './limits.ts'
-import type { AdmissionRefusal } from './refusals.ts'
+import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_PUZZLES } from './limits.ts'
+
+/** The clocks of one edge's machines differ. A challenge from further in the future is `expired` too. */
+const CHALLENGE_EARLY_MS = 30_000
+/**
+ * A challenge that the client made itself is good for this long before and after its time. Enough for a slow connection and a clock set by
+ * hand. Otherwise: `expired`, and the client signs again with a challenge of the edge.
+ */
+const CLIENT_CHALLENGE_MS = 60_000
+
+export const CHALLENGE_BYTES = 32
+export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
+
+/** Purposes of challenges. Numbers are never reused. */
+export const SCOPE = {
+  pass: 1, // resource: the audience
+  mail: 2, // resource: audience and mailbox; the envelope is the spender
+  client: 3, // made by the client itself, for a pass. No resource, no MAC
+} as const
+type Scope = (typeof SCOPE)[keyof typeof SCOPE]
+
+/** The reasons for refusing a client. Each check in this folder returns either the verified value or one of these. */
+export const ADMISSION_REFUSALS = [
+  'malformed', // not of the layout
+  'foreign', // made for another use, origin, network or resource
+  'expired', // too old or too new; or this address must work for its next pass
+  'forged', // not made with a key of this edge, or changed since
+  'spent', // this challenge was answered as often as is allowed
+  'wrong-proof-of-work', // the work was not done, or was done for another peer
+  'wrong-key', // the key or the pass belongs to another peer
+  'wrong-signature', // not made by this key over these bytes
+] as const
+
+export type AdmissionRefusal = (typeof ADMISSION_REFUSALS)[number]
 
 const PREFIX_BYTES = 16
 const SALT_BYTES = 4

@@ -1,5 +1,7 @@
 // Derives the edge's keys from its secret: one for passes, and one for the challenges of each day.
 
+import { DAY_MS } from '../base/units.ts'
+import { BoundedMap } from '../base/bounded-map.ts'
 import { Writer } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
@@ -9,9 +11,8 @@ import { type Hash, SIZES } from '../crypto/suite.ts'
 export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 
-const DAY_MS = 86_400_000
 /** A challenge lives ten minutes, so the keys of two days are in use at most. Tests with other clocks use more. */
-const DAYS_KEPT_MAX = 4
+const DAILY_KEYS_MAX = 4
 
 export interface EdgeKeys {
   readonly pass: Uint8Array
@@ -36,7 +37,7 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
     throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
   // Values, not promises: in a Worker, a promise that one request made may never resolve for another.
-  const days = new Map<number, Uint8Array>()
+  const days = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
   return {
     pass: await hash.expand(root, PASS_KEY_LABEL, SIZES.hash),
     challenge: async (timeMs) => {
@@ -45,7 +46,6 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
       if (known !== undefined) return known
       const info = new Writer().bytes(CHALLENGE_KEY_LABEL).u32(day).done()
       const made = await hash.expand(root, info, SIZES.hash)
-      for (const old of days.keys()) if (days.size >= DAYS_KEPT_MAX) days.delete(old)
       days.set(day, made)
       return made
     },

@@ -2,13 +2,6 @@
 
 /** The time for the work. Enough for a slow phone that sleeps in between. After it: `expired`. */
 export const CHALLENGE_LIFETIME_MS = 600_000
-/** The clocks of one edge's machines differ. A challenge from further in the future is `expired` too. */
-export const CHALLENGE_EARLY_MS = 30_000
-/**
- * A challenge that the client made itself is good for this long before and after its time. Enough for a slow connection and a clock set by
- * hand. Otherwise: `expired`, and the client signs again with a challenge of the edge.
- */
-export const CLIENT_CHALLENGE_MS = 60_000
 
 /**
  * Passes that each isolate gives to one address in an hour without work: a person who reloads a page, or a few people behind one address.
@@ -25,8 +18,6 @@ export const PROOF_OF_WORK_BITS_MAX = 22
 
 /** Passes a second of one isolate. Above this, everybody must work. An application that opens everywhere at once stays below. */
 export const PASSES_PER_SECOND_CALM = 64
-/** The load is averaged over this time. */
-export const LOAD_WINDOW_MS = 10_000
 
 /** A blocked peer may keep a pass for this long. */
 export const PASS_LIFETIME_MS = 3_600_000
@@ -35,12 +26,4 @@ export const PASS_LIFETIME_MS = 3_600_000
  * together do not ask together.
  */
 export const PASS_RENEWAL_MS = 900_000
-/** Time between two requests to the same room. */
-export const PASS_RENEWAL_RETRY_MS = 60_000
-/** The client gives up when more passes in a row are refused. A new secret reaches one machine of the edge before another. */
-export const PASS_REFUSALS_MAX = 2
 
-/** Requests with one challenge: the first, and retries whose answer was lost. Each costs a signature check. Above this: `spent`. */
-export const CHALLENGE_TRIES_MAX = 4
-/** Answered challenges in each half of an isolate's memory: 2 × 8,192 × about 150 bytes. Above this, the older half is forgotten. */
-export const SPENT_REMEMBERED_MAX = 8_192

@@ -4,19 +4,56 @@ import { Reader } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { concat, type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
 import { peerIdOf } from '../identity/keys.ts'
-import { audienceOf } from './audience.ts'
-import { checkChallenge } from './challenge.ts'
+import { audienceOf, EVERY_CAPABILITY, mintPass } from './pass.ts'
+import { checkChallenge, CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE, type AdmissionRefusal } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from './layout.ts'
-import { CHALLENGE_TRIES_MAX, PASS_LIFETIME_MS } from './limits.ts'
-import { EVERY_CAPABILITY, mintPass } from './pass.ts'
+import { PASS_LIFETIME_MS, CHALLENGE_LIFETIME_MS } from './limits.ts'
 import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
-import type { AdmissionRefusal } from './refusals.ts'
-import type { ReplayCache } from './replay-cache.ts'
+import { toBase64url } from '../base/encoding.ts'
 
-export const PASS_REQUEST_BYTES =
-  CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
+/** Requests with one challenge: the first, and retries whose answer was lost. Each costs a signature check. Above this: `spent`. */
+export const CHALLENGE_TRIES_MAX = 4
+/** Answered challenges in each half of an isolate's memory: 2 × 8,192 × about 150 bytes. Above this, the older half is forgotten. */
+export const SPENT_REMEMBERED_MAX = 8_192
+
+/**
+ * Remembers recently used challenges, so that a replayed request is refused and one proof of work cannot buy many signature
+ * checks. Each isolate of an edge has its own cache, so this limits replays rather than preventing them.
+ */
+export class ReplayCache {
+  #newer = new Map<string, number>()
+  #older = new Map<string, number>()
+  #rotatedAtMs = 0
+
+  /** Returns true if the challenge was answered as often as is allowed. */
+  isSpent(challenge: Uint8Array, triesMax = CHALLENGE_TRIES_MAX): boolean {
+    return this.#count(toBase64url(challenge)) >= triesMax
+  }
+
+  /**
+   * To be called once its work is found good, or was counted as free: nothing else fills the memory. Returns false if the challenge is
+   * spent, which it may have become while the proof of work was being checked.
+   */
+  take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
+    if (this.isSpent(challenge, triesMax)) return false
+    // The older half has expired, or the memory is full.
+    if (nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS || this.#newer.size >= SPENT_REMEMBERED_MAX) {
+      this.#older = this.#newer
+      this.#newer = new Map()
+      this.#rotatedAtMs = nowMs
+    }
+    const key = toBase64url(challenge)
+    this.#newer.set(key, this.#count(key) + 1)
+    return true
+  }
+
+  #count(key: string): number {
+    return this.#newer.get(key) ?? this.#older.get(key) ?? 0
+  }
+}
+
+export const PASS_REQUEST_BYTES = CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
 export interface PassIssuer {
   readonly hash: Hash
@@ -25,7 +62,7 @@ export interface PassIssuer {
   readonly spent: ReplayCache
 }
 
-export interface GivenPass {
+export interface IssuedPass {
   readonly pass: string
   readonly expiresAtMs: number
   /** The PeerId of its owner. */
@@ -53,7 +90,7 @@ export async function decidePass(
   body: Uint8Array,
   { origin, network, socket, bitsMin = 0, takeFree }: PassTerms,
   nowMs: number,
-): Promise<GivenPass | AdmissionRefusal> {
+): Promise<IssuedPass | AdmissionRefusal> {
   if (body.length !== PASS_REQUEST_BYTES) return 'malformed'
   const reader = new Reader(body)
   const [bytes, proofOfWork] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(PROOF_OF_WORK_BYTES)]
@@ -68,8 +105,8 @@ export async function decidePass(
   if (challenge.bits === 0) {
     if (!takeFree()) return 'expired'
   } else {
-    const place = await proofOfWorkBinding(hash, audience, subject)
-    if (!(await isValidProofOfWork(hash, challenge, place, proofOfWork))) return 'wrong-proof-of-work'
+    const binding = await proofOfWorkBinding(hash, audience, subject)
+    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'wrong-proof-of-work'
   }
   if (!spent.take(bytes, nowMs, triesMax)) return 'spent'
   const signed = concat([bytes, audience, socket ?? NO_SOCKET])

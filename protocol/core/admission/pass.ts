@@ -4,17 +4,40 @@
 //
 // 63 bytes, and so exactly 84 letters of base64url, with one spelling. The expiry is in seconds.
 
-import { equalBytes, Reader, Writer } from '../base/bytes.ts'
+import { equalBytes, Reader, Writer, utf8 } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
-import { equalMacs } from '../crypto/equal-macs.ts'
-import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
-import { NETWORK_TAG_BYTES, networkTag } from './audience.ts'
+import { equalMacs, checkSize, type Hash, SIZES } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
-import type { AdmissionRefusal } from './refusals.ts'
+import type { AdmissionRefusal } from './challenge.ts'
+import { AUDIENCE_LABEL, NETWORK_LABEL } from '../crypto/contexts.ts'
+
+const NETWORK_TAG_BYTES = 8
+
+/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`: the edge and the network that a pass is for. */
+export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
+  const [o, n] = [utf8(origin), utf8(network)]
+  const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)
+  return hash.sha256(named.done())
+}
+
+/**
+ * Returns the network as it stands in a pass. Eight bytes are enough: to find a second network with the same tag takes 2^64 attempts, and
+ * two networks of one's own with the same tag are of no use.
+ */
+async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
+  if (lastTag?.network !== network) {
+    const digest = await hash.sha256(NETWORK_LABEL, utf8(network))
+    lastTag = { network, tag: digest.subarray(0, NETWORK_TAG_BYTES) }
+  }
+  return lastTag.tag
+}
+
+/** Most edges serve one network, and need its tag for each request. */
+let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 const VERSION = 1
 const CLAIMS_BYTES = 1 + SIZES.hash + NETWORK_TAG_BYTES + 2 + 4
-export const PASS_LETTERS = ((CLAIMS_BYTES + MAC_BYTES) * 8) / 6
+export const PASS_LENGTH = ((CLAIMS_BYTES + MAC_BYTES) * 8) / 6
 
 /** The rights of a pass, as bits. Numbers are never reused. Unknown bits are ignored. */
 export const CAPABILITY = {
@@ -101,7 +124,7 @@ export function readPass(text: string): Pass | undefined {
 }
 
 function parsePass(text: string) {
-  const bytes = text.length === PASS_LETTERS ? fromBase64url(text) : undefined
+  const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
   if (bytes === undefined) return undefined
   const reader = new Reader(bytes)
   if (reader.u8() !== VERSION) return undefined

@@ -83,7 +83,7 @@ export interface NonceSearcher {
 export function nonceSearcher(
   { initial, w, compress }: Sha256Block,
   challenge: Uint8Array,
-  place: Uint8Array,
+  binding: Uint8Array,
   bits: number,
   puzzles: number,
 ): NonceSearcher {
@@ -95,7 +95,7 @@ export function nonceSearcher(
     const block = new Uint8Array(64)
     block.set(challenge)
     block[32] = solved
-    block.set(place.subarray(0, 31), 33)
+    block.set(binding.subarray(0, 31), 33)
     const view = new DataView(block.buffer)
     for (let t = 0; t < 16; t++) w[t] = view.getInt32(4 * t)
     compress(initial, middle)
@@ -106,7 +106,7 @@ export function nonceSearcher(
   begin()
 
   const proofOfWork = new Uint8Array(4 * puzzles)
-  const last = (place[31] as number) << 24
+  const last = (binding[31] as number) << 24
   return {
     step: (tries) => {
       for (let left = tries; left > 0 && solved < puzzles; left--) {

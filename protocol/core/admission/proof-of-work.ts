@@ -7,9 +7,37 @@
 
 import { PROOF_OF_WORK_LABEL } from '../crypto/contexts.ts'
 import type { Hash } from '../crypto/suite.ts'
-import type { Challenge } from './challenge.ts'
-import { PROOF_OF_WORK_BYTES } from './layout.ts'
-import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
+import { type Challenge, PROOF_OF_WORK_BYTES } from './challenge.ts'
+import { PROOF_OF_WORK_PUZZLES, PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS, PROOF_OF_WORK_BITS_MAX } from './limits.ts'
+
+/** The load is averaged over this time. */
+const LOAD_WINDOW_MS = 10_000
+
+/** Adds one bit of work for each doubling of the load. Only issued passes count as load, because anyone can request challenges. */
+export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
+  const doublings = Math.ceil(Math.log2(Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)))
+  return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
+}
+
+/** Events per second. The weight of an event halves with each window. */
+export class PassLoad {
+  #weight = 0
+  #atMs = 0
+
+  note(nowMs: number): void {
+    this.#weight = this.#weightAt(nowMs) + 1
+    this.#atMs = Math.max(this.#atMs, nowMs)
+  }
+
+  perSecond(nowMs: number): number {
+    // At a steady rate of one event in a window, the weight is 1 / ln 2.
+    return (this.#weightAt(nowMs) * Math.LN2 * 1_000) / LOAD_WINDOW_MS
+  }
+
+  #weightAt(nowMs: number): number {
+    return this.#weight * 2 ** (-Math.max(0, nowMs - this.#atMs) / LOAD_WINDOW_MS)
+  }
+}
 
 /**
  * Returns the place where a proof of work is valid: the challenge's resource, and the peer that spends it. Without the peer, one proof of work would buy
@@ -26,13 +54,13 @@ export function proofOfWorkBinding(
 export async function isValidProofOfWork(
   hash: Hash,
   challenge: Challenge,
-  place: Uint8Array,
+  binding: Uint8Array,
   proofOfWork: Uint8Array,
 ): Promise<boolean> {
   if (proofOfWork.length !== PROOF_OF_WORK_BYTES) return false
   for (let i = 0; i < PROOF_OF_WORK_PUZZLES; i++) {
     const nonce = proofOfWork.subarray(4 * i, 4 * i + 4)
-    const digest = await hash.sha256(challenge.bytes, Uint8Array.of(i), place, nonce)
+    const digest = await hash.sha256(challenge.bytes, Uint8Array.of(i), binding, nonce)
     if (leadingZeros(digest) < challenge.bits) return false
   }
   return true

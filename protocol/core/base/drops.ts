@@ -15,20 +15,20 @@ export type DropReason =
   | 'not-allowed' // the sender lacks the right to send this
   | 'stranger' // to the application, from a peer that only a feature is connected to
 
-  // A handshake's (protocol/core/session/handshake/drops.ts says more of each)
+  // A handshake's (protocol/core/session/handshake/session.ts says more of each)
   | 'not-a-key'
   | 'wrong-peer'
   | 'signature'
   | 'mac'
 
-  // A record's (protocol/core/session/records/drops.ts)
+  // A record's (protocol/core/session/records/receiver.ts)
   | 'unopened'
   | 'replayed'
   | 'closed'
   | 'epoch'
   | 'out-of-order'
 
-  // A sealed broadcast's (protocol/core/group-encryption/drops.ts)
+  // A sealed broadcast's (protocol/core/group-encryption/frames.ts)
   | 'wrong-room'
   | 'not-a-member'
   | 'no-key'

@@ -1,6 +1,7 @@
 // Names of networks and rooms, and what may be in them.
 
-import { NAME_LENGTH_MAX } from '../room/server/limits.ts'
+/** The longest room or network name. It must fit into a URL and a log line. A longer name gets HTTP 400 `bad-name`. */
+export const NAME_LENGTH_MAX = 128
 
 export const DEFAULT_NETWORK = 'default'
 

@@ -11,7 +11,7 @@ export const CONTEXTS = {
   handshakeInitiator: utf8('waypost/1 handshake initiator'), // …can be reflected to its sender as the other half
 } as const
 
-// Labels of HKDF and of hashes; a link's own are in protocol/core/session/handshake/labels.ts. Each is a constant of its own, so that a
+// Labels of HKDF and of hashes; a link's own are in protocol/core/session/handshake/key-schedule.ts. Each is a constant of its own, so that a
 // bundler leaves out those that a page does not use.
 
 /** Extracted first, because the secret is any text from a setting. */
@@ -27,3 +27,12 @@ export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
 export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 stamp')
 /** With network and room, so that a guess at a password tests one room only. */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')
+/** For the signing key, which the PeerId comes from. */
+export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')
+/** For the key behind `FeatureHost.secret`. */
+export const FEATURE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 feature key')
+export const IDENTITY_BACKUP_LABEL = /* @__PURE__ */ utf8('waypost/1 identity backup')
+export const PERSISTENT_IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 kept identity')
+export const STORED_PLACES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored places')
+export const STORED_VALUES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored values')
+

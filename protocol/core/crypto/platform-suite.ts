@@ -1,17 +1,43 @@
 // The suite of the edge: the platform's hash and signatures only. It does not import suite-selector.ts, because a bundler would add lattice
 // code in JavaScript to the Worker. One signature with it takes longer than a free Worker may run.
 
-import { answersHash, answersSignatures } from './self-test.ts'
+import { toHex } from '../base/encoding.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, type Suite } from './suite.ts'
+import { CryptoError, type Suite, type Hash, type Signatures } from './suite.ts'
 import { nativeHash, nativeSignatures } from './webcrypto.ts'
+import { utf8 } from '../base/bytes.ts'
+
+const SEED = Uint8Array.from({ length: 32 }, (_, i) => i)
+
+async function passesHashTest(hash: Hash): Promise<boolean> {
+  const prk = await hash.extract(utf8('salt'), utf8('secret'))
+  const okm = await hash.expand(prk, utf8('info'), 42)
+  return hex(await hash.sha256(utf8('a'), utf8('bc')), okm) === KNOWN.hash
+}
+
+async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
+  const key = await signatures.signingKey(SEED)
+  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature) return false
+  const signature = await key.sign(utf8('context'), utf8('message'))
+  const good = await signatures.verify(key.publicKey, utf8('context'), utf8('message'), signature)
+  const bad = await signatures.verify(key.publicKey, utf8('another'), utf8('message'), signature)
+  return good && !bad
+}
+
+/** Computed with noble. */
+const KNOWN = {
+  hash: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015adf6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
+  signature: '48683d91978e31eb0a051e02f2e8444f',
+}
+
+const hex = (...parts: readonly Uint8Array[]) => parts.map(toHex).join('')
 
 export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
 
 /** Rejects with a CryptoError if the platform lacks an algorithm, or gives a wrong answer. */
 export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
   const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
-  const right = await Promise.all([answersHash(suite.hash), answersSignatures(suite.signatures)]).catch(
+  const right = await Promise.all([passesHashTest(suite.hash), passesSignatureTest(suite.signatures)]).catch(
     () => [false],
   )
   if (right.includes(false))

@@ -14,7 +14,7 @@ export const PASSWORD_NONCE_BYTES = 16
 /** Rounds of PBKDF2, as OWASP recommends. Clients with different numbers refuse each other. */
 const ROUNDS = 600_000
 
-interface ProvingTab {
+interface ProvingEndpoint {
   readonly id: string
   readonly connectionId: string
 }
@@ -33,8 +33,8 @@ export function roomPasswordKey(
 export function passwordProof(
   hash: Hash,
   key: Uint8Array,
-  from: ProvingTab,
-  to: ProvingTab,
+  from: ProvingEndpoint,
+  to: ProvingEndpoint,
   nonce: Uint8Array,
 ): Promise<Uint8Array> {
   return hash.hmac(key, utf8(JSON.stringify([from.id, from.connectionId, to.id, to.connectionId])), nonce)

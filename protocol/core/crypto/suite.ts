@@ -1,5 +1,13 @@
 // The interface of all cryptography that the protocol uses. It does not say who computes it.
 
+
+/** Compares in constant time, as far as JavaScript allows. */
+export function equalMacs(a: Uint8Array, b: Uint8Array): boolean {
+  let difference = a.length ^ b.length
+  for (let i = 0; i < a.length; i++) difference |= (a[i] ?? 0) ^ (b[i] ?? 0)
+  return difference === 0
+}
+
 export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 

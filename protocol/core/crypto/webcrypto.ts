@@ -1,7 +1,35 @@
 // All algorithms by WebCrypto. If it lacks one, making a key throws: see suite-selector.ts.
 
+import { BoundedMap } from '../base/bounded-map.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
-import { type Aead, checkSize, concat, type Hash, type Kem, SIZES, type Signatures } from './suite.ts'
+import { type Aead, checkSize, concat, type Hash, type Kem, SIZES, type Signatures, type Suite } from './suite.ts'
+
+/** Rejects if the platform lacks an algorithm. */
+export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
+  const [aead, kem, signatures] = [nativeAead(subtle), nativeKem(subtle), nativeSignatures(subtle)]
+  const probe = new Uint8Array(32) // Any 32 bytes make a key of each algorithm.
+  await Promise.all([aead.key(probe), kem.keyPair(probe), signatures.signingKey(probe)])
+  const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
+  return { hash: nativeHash(subtle), aead, kem, signatures, random, status }
+}
+
+/** Keeps the last `most` keys. */
+export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
+  const byBytes = new BoundedMap<string, SubtleKey>(sizeMax)
+  const importKey = hmacImport(subtle)
+  return (key) => {
+    const name = String.fromCharCode(...key)
+    return (
+      byBytes.get(name) ??
+      // A key and not its promise is kept: in a Worker, one made while one request is served may never resolve for another.
+      importKey(key).then((imported) => {
+        byBytes.set(name, imported)
+        return imported
+      })
+    )
+  }
+}
 
 export type ImportHmacKey = (key: Uint8Array) => SubtleKey | Promise<SubtleKey>
 
@@ -96,7 +124,7 @@ export function nativeKem(subtle: Subtle): Kem {
 async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
   const bytes = await rawPublicKey(subtle, key, 'encapsulateBits').catch(async () => {
     const jwk = (await subtle.exportKey('jwk', key)) as { readonly pub: string }
-    return (await import('../base/encoding.ts')).fromBase64url(jwk.pub) ?? new Uint8Array()
+    return fromBase64url(jwk.pub) ?? new Uint8Array()
   })
   checkSize(bytes, SIZES.kemPublicKey)
   return bytes

@@ -4,6 +4,14 @@ import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
+/** An edge that peers named. It is used when no other answers. */
+export interface ReferredEdge {
+  readonly url: string
+  /** Some of the peers that named it, oldest first. */
+  readonly referrers: readonly string[]
+  readonly referredAtMs: number
+}
+
 /** An RTCIceServer, without the browser's types. */
 export interface IceServer {
   readonly urls: string | readonly string[]

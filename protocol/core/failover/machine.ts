@@ -7,19 +7,29 @@
 // 3. The client returns to a failed edge after several answers over some time, and at once if no other edge answers.
 // 4. A learnt edge that is not in use is tested only while all named edges have failed. A test reveals the client's IP address.
 
+import { backoffMs } from '../base/backoff.ts'
+import { NEVER } from '../base/units.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
-import {
-  EDGE_DOUBT_MS,
-  EDGE_FAILURES_MAX,
-  EDGE_PAUSE_MAX_MS,
-  EDGE_PAUSE_MIN_MS,
-  EDGE_RELAPSE_MS,
-  EDGE_RETURN_MS,
-  EDGE_RETURN_SPREAD_MS,
-  EDGE_STEADY_MAX_MS,
-  EDGE_STEADY_MS,
-  EDGE_SUCCESSES,
-} from './limits.ts'
+import { EDGE_RETURN_MS } from './limits.ts'
+
+/** An edge has failed after this many failures in a row. One may be a lost packet, two a restart. */
+export const EDGE_FAILURES_MAX = 3
+/** Time between two tests of an edge in doubt. A restart takes about three of them. */
+export const EDGE_DOUBT_MS = 400
+/** Time between two tests of a failed edge. It doubles from the first to the second value. */
+export const EDGE_PAUSE_MIN_MS = 1_000
+export const EDGE_PAUSE_MAX_MS = 20_000
+/** The client returns to an edge after this many answers in a row, over at least this time. */
+const EDGE_SUCCESSES = 3
+export const EDGE_STEADY_MS = 5_000
+/** If an edge fails again within this time of a return, the next return needs four times as long, up to the maximum. */
+const EDGE_RELAPSE_MS = 600_000
+const EDGE_STEADY_MAX_MS = 600_000
+/**
+ * Returns are spread over this time, to spare the edge. A client that just missed a period returns in the next one: still within the grace
+ * period of rooms (`RECONNECT_GRACE_MS`).
+ */
+export const EDGE_RETURN_SPREAD_MS = 10_000
 
 /**
  * `untried`: never asked. `doubted`: something failed, and it is being tested. `failed`: given up. `recovering`: it answers again, and is
@@ -57,7 +67,7 @@ export interface FailoverConfig {
   readonly dateOf?: DateOf
 }
 
-interface Watched {
+interface EdgeHealth {
   readonly learnt: boolean
   /** Among the learnt edges, or among the others. */
   rank: number
@@ -83,10 +93,9 @@ interface Watched {
   returnAtMs: number
 }
 
-export const NEVER = Number.POSITIVE_INFINITY
 
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
-  readonly #edges: Watched[]
+  readonly #edges: EdgeHealth[]
   readonly #random: Random
   readonly #phaseMs: number
   readonly #dateOf: DateOf
@@ -156,7 +165,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  #at(edge: number): Watched {
+  #at(edge: number): EdgeHealth {
     const watched = this.#edges[edge]
     if (watched === undefined) throw new RangeError(`there is no edge ${edge}`)
     return watched
@@ -186,7 +195,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     else this.#silent(edge, nowMs)
   }
 
-  #answered(edge: Watched, index: number, nowMs: number): void {
+  #answered(edge: EdgeHealth, index: number, nowMs: number): void {
     edge.silences = 0
     edge.silentAtMs = NEVER
     edge.answeredAtMs = nowMs
@@ -212,7 +221,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     } else if (edge.returnAtMs === NEVER) edge.returnAtMs = this.#periodEnd(nowMs)
   }
 
-  #silent(edge: Watched, nowMs: number): void {
+  #silent(edge: EdgeHealth, nowMs: number): void {
     edge.silences++
     // One failure is enough if the edge never answered, or is being tested again.
     if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
@@ -223,7 +232,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.testAtMs = nowMs + EDGE_DOUBT_MS * (0.5 + this.#random() / 2)
   }
 
-  #accepted(edge: Watched): void {
+  #accepted(edge: EdgeHealth): void {
     edge.refusals = 0
     edge.silences = 0
     edge.silentAtMs = NEVER
@@ -261,14 +270,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   // ---- what follows -------------------------------------------------------------------------------------------
 
-  #fail(edge: Watched, nowMs: number): void {
+  #fail(edge: EdgeHealth, nowMs: number): void {
     // The edge failed soon after the client returned. So the next return is later.
     if (isUsable(edge) && nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS)
       edge.steadyMs = Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4)
     edge.state = 'failed'
     edge.returnAtMs = NEVER
     edge.refusals = 0
-    const pauseMs = Math.min(EDGE_PAUSE_MAX_MS, EDGE_PAUSE_MIN_MS * 2 ** edge.pauses++)
+    const pauseMs = backoffMs(edge.pauses++, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
     edge.testAtMs = nowMs + pauseMs * (0.5 + this.#random() / 2)
     if (edge !== this.#at(this.#current)) return
     const next = this.#best(this.#current)
@@ -338,7 +347,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 }
 
-function watched(learnt: boolean, rank: number): Watched {
+function watched(learnt: boolean, rank: number): EdgeHealth {
   return {
     learnt,
     rank,
@@ -360,6 +369,6 @@ function watched(learnt: boolean, rank: number): Watched {
   }
 }
 
-function isUsable({ state }: Watched): boolean {
+function isUsable({ state }: EdgeHealth): boolean {
   return state === 'healthy' || state === 'doubted' || state === 'untried'
 }

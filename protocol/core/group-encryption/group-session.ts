@@ -6,13 +6,14 @@ import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import type { BroadcastDrop } from './drops.ts'
-import { BufferBudget } from './frame-buffer.ts'
-import { readFrame, readService, roomTag, type ServiceMessage, serviceTag } from './layout.ts'
-import { BROADCAST_BYTES_MAX, BROADCAST_OPENING_BYTES_MAX } from './limits.ts'
-import { BroadcastReceiver } from './receiver.ts'
-import { BroadcastSender, type Place } from './sender.ts'
-import type { BroadcastEffect } from './types.ts'
+import { type BroadcastDrop, readFrame, readService, roomTag, type ServiceMessage, serviceTag, type BroadcastEffect } from './frames.ts'
+import { BufferBudget, BroadcastReceiver } from './receiver.ts'
+import { BROADCAST_BYTES_MAX } from './limits.ts'
+import { BroadcastSender, type RoomContext } from './sender.ts'
+import { MIB } from '../base/units.ts'
+
+/** Frames that wait for decryption: a second of one socket at its full rate. Above: `overloaded`. */
+export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
 type Effects = readonly BroadcastEffect[]
 
@@ -26,7 +27,7 @@ export interface GroupSessionOptions {
 export class GroupSession {
   /** Identifies the room in service messages. `roomOfService` returns the same text. */
   readonly tag: string
-  readonly #place: Place
+  readonly #context: RoomContext
   readonly #self: string
   readonly #sender: BroadcastSender
   readonly #budget = new BufferBudget()
@@ -37,11 +38,11 @@ export class GroupSession {
   #openingBytes = 0
   #closed = false
 
-  private constructor(place: Place, self: string) {
-    this.#place = place
+  private constructor(context: RoomContext, self: string) {
+    this.#context = context
     this.#self = self
-    this.tag = toBase64url(place.tag)
-    this.#sender = new BroadcastSender(place, utf8(self))
+    this.tag = toBase64url(context.tag)
+    this.#sender = new BroadcastSender(context, utf8(self))
   }
 
   static async open(suite: Suite, { network, room, self }: GroupSessionOptions): Promise<GroupSession> {
@@ -85,12 +86,12 @@ export class GroupSession {
   }
 
   /** Receives a service message of a member's link. Never rejects. The link may acknowledge the message when this resolves. */
-  heardService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
+  receiveService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     const ours = bytes.slice()
     return this.#queue(async () => {
       const message = readService(ours)
       const tag = serviceTag(ours)
-      const meant = tag !== undefined && equalBytes(tag, this.#place.tag)
+      const meant = tag !== undefined && equalBytes(tag, this.#context.tag)
       wipe(ours)
       if (message === undefined) return [drop(from, 'malformed')]
       if (!meant) return [drop(from, 'wrong-room')]
@@ -103,7 +104,7 @@ export class GroupSession {
   }
 
   /** Receives the payload of a broadcast frame, and the sender that the room names. Never rejects. */
-  heardRoom(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
+  receiveFrame(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     if (this.#openingBytes + bytes.length > BROADCAST_OPENING_BYTES_MAX)
       return Promise.resolve([drop(from, 'overloaded')])
     this.#openingBytes += bytes.length
@@ -152,7 +153,7 @@ export class GroupSession {
   #receiver(member: string, nowMs: number): BroadcastReceiver {
     const known = this.#members.get(member)
     if (known !== undefined) return known
-    const made = new BroadcastReceiver(this.#place, member, this.#budget, nowMs)
+    const made = new BroadcastReceiver(this.#context, member, this.#budget, nowMs)
     this.#members.set(member, made)
     return made
   }

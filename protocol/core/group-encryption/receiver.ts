@@ -3,27 +3,158 @@
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import type { BroadcastDrop } from './drops.ts'
-import { type BufferBudget, FrameBuffer } from './frame-buffer.ts'
-import { Generations } from './generations.ts'
-import {
-  associatedData,
-  type Position,
-  type SealedFrame,
-  type ServiceMessage,
-  writeService,
-} from './layout.ts'
-import {
-  BROADCAST_ASK_AGAIN_MS,
-  BROADCAST_DEPARTED_MS,
-  BROADCAST_EARLY_MS,
-  BROADCAST_HELD_MAX,
-  BROADCAST_HELD_MS,
-} from './limits.ts'
-import { unpad } from './padding.ts'
-import { ReceiverChain } from './receiver-chain.ts'
-import type { Place } from './sender.ts'
-import type { BroadcastEffect } from './types.ts'
+import { type BroadcastDrop, associatedData, type Position, type SealedFrame, type ServiceMessage, writeService, unpad, type BroadcastEffect } from './frames.ts'
+import { BROADCAST_HELD_MS } from './limits.ts'
+import { ReceiverChain } from './key-chain.ts'
+import type { RoomContext } from './sender.ts'
+import { Queue } from '../base/queue.ts'
+import { LINK_OVERHEAD_BYTES, DEPARTED_GRACE_MS } from '../link/limits.ts'
+import { MIB } from '../base/units.ts'
+
+/** Keys of one sender that are kept for late frames, and ids of erased ones. Above: the oldest is erased. */
+export const BROADCAST_GENERATIONS_MAX = 8
+/**
+ * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
+ * broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
+ */
+export const BROADCAST_REPLACED_MS = 5_000
+/** How long a service message waits for the room to announce its sender. After that: `not-a-member`. */
+export const BROADCAST_EARLY_MS = 30_000
+/** Frames of one sender that wait for keys: the burst of a busy sender while a link is made. */
+export const BROADCAST_HELD_MAX = 128
+/** All waiting bytes in one room: half of what one socket can send at once. */
+export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
+/** The shortest time between two key requests to the same sender. The answer can take as long as the key itself. */
+export const BROADCAST_ASK_AGAIN_MS = 10_000
+/** Messages of a member that left are accepted for this long, because its link may still deliver some. */
+export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
+
+interface Generation {
+  readonly chain: ReceiverChain
+  /** Set when the next generation arrives. */
+  eraseAtMs?: number
+}
+
+/**
+ * The key chains of one sender, oldest first. A replaced chain is kept only for frames that are still in flight. It is erased once a
+ * frame of a newer chain has been decrypted, or after `BROADCAST_REPLACED_MS`.
+ */
+class Generations {
+  readonly #generations: Generation[] = []
+  #erasedIds: Uint8Array[] = []
+
+  get wakeAtMs(): number | undefined {
+    return this.#generations[0]?.eraseAtMs
+  }
+
+  chain(id: Uint8Array): ReceiverChain | undefined {
+    return this.#generations.find(({ chain }) => equalBytes(chain.id, id))?.chain
+  }
+
+  hasErased(id: Uint8Array): boolean {
+    return this.#erasedIds.some((erased) => equalBytes(erased, id))
+  }
+
+  add(chain: ReceiverChain, nowMs: number): void {
+    const replaced = this.#generations.at(-1)
+    if (replaced !== undefined) replaced.eraseAtMs = nowMs + BROADCAST_REPLACED_MS
+    this.#generations.push({ chain })
+    if (this.#generations.length > BROADCAST_GENERATIONS_MAX) this.#eraseOldest(1)
+  }
+
+  /** The room relays a sender's frames in order, so once this chain is in use, no frames of older ones will follow. */
+  eraseBefore(chain: ReceiverChain): void {
+    this.#eraseOldest(this.#generations.findIndex((generation) => generation.chain === chain))
+  }
+
+  eraseExpired(nowMs: number): void {
+    while (this.wakeAtMs !== undefined && this.wakeAtMs <= nowMs) this.#eraseOldest(1)
+  }
+
+  eraseAll(): void {
+    this.#eraseOldest(this.#generations.length)
+  }
+
+  #eraseOldest(count: number): void {
+    for (const { chain } of this.#generations.splice(0, count)) {
+      chain.erase()
+      this.#erasedIds = [...this.#erasedIds, chain.id].slice(-BROADCAST_GENERATIONS_MAX)
+    }
+  }
+}
+
+/** Limits the bytes that a room buffers. All senders share one limit, because the edge can attribute a frame to any member. */
+export class BufferBudget {
+  #bytes = 0
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  /** Returns false if the limit is reached. Even an empty item counts some bytes. */
+  take(bytes: number): boolean {
+    if (this.#bytes + bytes + LINK_OVERHEAD_BYTES > BROADCAST_HELD_BYTES_MAX) return false
+    this.#bytes += bytes + LINK_OVERHEAD_BYTES
+    return true
+  }
+
+  release(bytes: number): void {
+    this.#bytes -= bytes + LINK_OVERHEAD_BYTES
+  }
+}
+
+interface Held {
+  readonly frame: SealedFrame
+  readonly untilMs: number
+}
+
+/** The waiting frames of one sender, in the order of arrival. */
+export class FrameBuffer {
+  readonly #budget: BufferBudget
+  readonly #held = new Queue<Held>()
+
+  constructor(budget: BufferBudget) {
+    this.#budget = budget
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#held.at(0)?.untilMs
+  }
+
+  /** Returns false if too much is waiting. */
+  hold(frame: SealedFrame, nowMs: number): boolean {
+    if (this.#held.length >= BROADCAST_HELD_MAX || !this.#budget.take(frame.sealed.length)) return false
+    this.#held.push({ frame, untilMs: nowMs + BROADCAST_HELD_MS })
+    return true
+  }
+
+  /** Removes and returns the frames with this key, sorted by their numbers. */
+  release(id: Uint8Array): readonly SealedFrame[] {
+    const frames = [...this.#held].map(({ frame }) => frame).filter((frame) => equalBytes(frame.id, id))
+    this.#held.retain(({ frame }) => !equalBytes(frame.id, id))
+    for (const { sealed } of frames) this.#budget.release(sealed.length)
+    return frames.sort((one, other) => one.counter - other.counter)
+  }
+
+  /** Removes expired frames, and returns their number. */
+  expire(nowMs: number): number {
+    let expired = 0
+    for (
+      let first = this.#held.at(0);
+      first !== undefined && first.untilMs <= nowMs;
+      first = this.#held.at(0)
+    ) {
+      this.#held.shift()
+      this.#budget.release(first.frame.sealed.length)
+      expired++
+    }
+    return expired
+  }
+
+  clear(): number {
+    return this.expire(Number.POSITIVE_INFINITY)
+  }
+}
 
 type Effects = readonly BroadcastEffect[]
 
@@ -42,7 +173,7 @@ interface Asking {
 }
 
 export class BroadcastReceiver {
-  readonly #place: Place
+  readonly #context: RoomContext
   readonly from: string
   readonly #id: Uint8Array
   readonly #budget: BufferBudget
@@ -53,8 +184,8 @@ export class BroadcastReceiver {
   #askedAtMs = Number.NEGATIVE_INFINITY
 
   /** Messages wait until the member arrives. */
-  constructor(place: Place, from: string, budget: BufferBudget, nowMs: number) {
-    this.#place = place
+  constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
+    this.#context = context
     this.from = from
     this.#id = utf8(from)
     this.#budget = budget
@@ -97,12 +228,12 @@ export class BroadcastReceiver {
   /** Takes over the key. */
   async key({ id, counter, body }: ServiceMessage, nowMs: number): Promise<Effects> {
     const known = this.#generations.chain(id)
-    if (known?.leap(counter, body)) return []
+    if (known?.skipTo(counter, body)) return []
     if (known !== undefined || this.#generations.hasErased(id)) {
       wipe(body)
       return [this.#drop(known === undefined ? 'key-erased' : 'key-known')]
     }
-    this.#generations.add(new ReceiverChain(this.#place.suite, { id, counter }, body), nowMs)
+    this.#generations.add(new ReceiverChain(this.#context.suite, { id, counter }, body), nowMs)
     if (this.#asking !== undefined && equalBytes(this.#asking.position.id, id)) this.#asking = undefined
     const effects: BroadcastEffect[] = []
     for (const frame of this.#held.release(id)) effects.push(...(await this.frame(frame, nowMs)))
@@ -112,7 +243,7 @@ export class BroadcastReceiver {
   async frame(frame: SealedFrame, nowMs: number): Promise<Effects> {
     const chain = this.#generations.chain(frame.id)
     if (chain === undefined) return this.#hold(frame, nowMs)
-    const opened = await chain.open(associatedData(this.#place.tag, this.#id, frame), frame)
+    const opened = await chain.open(associatedData(this.#context.tag, this.#id, frame), frame)
     if (typeof opened === 'string') {
       if (opened === 'too-far') this.#askFor(frame, nowMs)
       return [this.#drop(opened)]
@@ -158,23 +289,23 @@ export class BroadcastReceiver {
     const known = this.#generations.chain(position.id)
     if (this.#presence.is !== 'here' || (known !== undefined && !known.lost)) return []
     this.#askedAtMs = nowMs
-    const bytes = writeService(this.#place.tag, 'want', position)
+    const bytes = writeService(this.#context.tag, 'want', position)
     return [{ kind: 'toMember', member: this.from, bytes }]
   }
 
   #end(): Effects {
     const left = Array.from({ length: this.#held.clear() }, () => this.#drop('no-key'))
-    const unheard = this.#waited()
-    for (const { body } of unheard) wipe(body)
+    const undelivered = this.#waited()
+    for (const { body } of undelivered) wipe(body)
     this.#generations.eraseAll()
     this.#asking = undefined
-    return [...left, ...unheard.map(() => this.#drop('not-a-member'))]
+    return [...left, ...undelivered.map(() => this.#drop('not-a-member'))]
   }
 
   #waited(): readonly ServiceMessage[] {
     if (this.#presence.is !== 'early') return []
     const messages = this.#presence.service.splice(0)
-    for (const { body } of messages) this.#budget.give(body.length)
+    for (const { body } of messages) this.#budget.release(body.length)
     return messages
   }
 

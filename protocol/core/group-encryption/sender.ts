@@ -2,28 +2,38 @@
 
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import { associatedData, writeFrame, writeService } from './layout.ts'
-import { BROADCAST_ANSWER_AGAIN_MS, BROADCAST_GENERATION_MAX, BROADCAST_GENERATION_MS } from './limits.ts'
-import { pad } from './padding.ts'
-import { SenderChain } from './sender-chain.ts'
-import type { BroadcastEffect } from './types.ts'
+import { associatedData, writeFrame, writeService, pad, type BroadcastEffect } from './frames.ts'
+import { BROADCAST_HELD_MS } from './limits.ts'
+import { SenderChain } from './key-chain.ts'
 
-export interface Place {
+/**
+ * A sender's key is replaced after this time, or after this many broadcasts: three minutes of the busiest sender. After that, a stolen key
+ * is useless. The new key costs a message to each member.
+ */
+export const BROADCAST_GENERATION_MS = 3_600_000
+export const BROADCAST_GENERATION_MAX = 2 ** 14
+/**
+ * The shortest time between two answers to the key requests of one member. Faster requests are dropped as `unwanted`. A member that lost
+ * our last answer is never refused, because even a new session waits `BROADCAST_HELD_MS` before it asks.
+ */
+export const BROADCAST_ANSWER_AGAIN_MS = BROADCAST_HELD_MS / 2
+
+export interface RoomContext {
   readonly suite: Suite
   readonly tag: Uint8Array
 }
 
 export class BroadcastSender {
-  readonly #place: Place
+  readonly #context: RoomContext
   readonly #self: Uint8Array
   /** For each member, the earliest time at which we answer its next key request. */
   readonly #members = new Map<string, number>()
   #chain: SenderChain | undefined
   /** The members to which we gave the key of the current generation. */
-  readonly #given = new Set<string>()
+  readonly #keyHolders = new Set<string>()
 
-  constructor(place: Place, self: Uint8Array) {
-    this.#place = place
+  constructor(context: RoomContext, self: Uint8Array) {
+    this.#context = context
     this.#self = self
   }
 
@@ -33,16 +43,16 @@ export class BroadcastSender {
 
   departed(member: string): void {
     this.#members.delete(member)
-    if (this.#given.has(member)) this.#end()
+    if (this.#keyHolders.has(member)) this.#end()
   }
 
   async broadcast(data: Uint8Array, nowMs: number): Promise<readonly BroadcastEffect[]> {
     if (this.#members.size === 0) return []
     const chain = this.#generation(nowMs)
-    const keys = [...this.#members.keys()].filter((member) => !this.#given.has(member))
-    const effects: BroadcastEffect[] = keys.map((member) => this.#give(member, chain))
+    const keys = [...this.#members.keys()].filter((member) => !this.#keyHolders.has(member))
+    const effects: BroadcastEffect[] = keys.map((member) => this.#sendKey(member, chain))
     const position = chain.position
-    const aad = associatedData(this.#place.tag, this.#self, position)
+    const aad = associatedData(this.#context.tag, this.#self, position)
     const sealed = await chain.seal(aad, pad(data))
     return [...effects, { kind: 'toRoom', payload: writeFrame(position, sealed) }]
   }
@@ -55,7 +65,7 @@ export class BroadcastSender {
     const answerAtMs = this.#members.get(member)
     if (this.#chain === undefined || answerAtMs === undefined || nowMs < answerAtMs) return undefined
     this.#members.set(member, nowMs + BROADCAST_ANSWER_AGAIN_MS)
-    return this.#give(member, this.#chain)
+    return this.#sendKey(member, this.#chain)
   }
 
   erase(): void {
@@ -67,20 +77,20 @@ export class BroadcastSender {
     const { sinceMs = 0, position } = this.#chain ?? {}
     const old = nowMs - sinceMs >= BROADCAST_GENERATION_MS
     if (position !== undefined && (old || position.counter >= BROADCAST_GENERATION_MAX)) this.#end()
-    this.#chain ??= new SenderChain(this.#place.suite, nowMs)
+    this.#chain ??= new SenderChain(this.#context.suite, nowMs)
     return this.#chain
   }
 
   #end(): void {
     this.#chain?.erase()
     this.#chain = undefined
-    this.#given.clear()
+    this.#keyHolders.clear()
   }
 
-  #give(member: string, chain: SenderChain): BroadcastEffect {
+  #sendKey(member: string, chain: SenderChain): BroadcastEffect {
     const { position, key } = chain
-    this.#given.add(member)
-    const bytes = writeService(this.#place.tag, 'key', position, key)
+    this.#keyHolders.add(member)
+    const bytes = writeService(this.#context.tag, 'key', position, key)
     wipe(key)
     return { kind: 'toMember', member, bytes }
   }

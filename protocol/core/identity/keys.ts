@@ -1,9 +1,26 @@
 // The identity of a peer. Its id is the hash of its signing key.
 
 import { equalBytes } from '../base/bytes.ts'
-import { SESSION_LABEL } from '../crypto/contexts.ts'
+import { SESSION_LABEL, IDENTITY_LABEL } from '../crypto/contexts.ts'
 import { checkSize, type Hash, SIZES, type SigningKey, type Suite } from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
+
+/**
+ * A persistent identity derives its signing key from a root seed, which is what a backup contains. Prekeys and session keys are
+ * never derived from it, because forward secrecy requires that they can be erased.
+ */
+export const ROOT_SEED_BYTES = 32
+
+export async function identityFromRoot(
+  suite: Pick<Suite, 'hash' | 'signatures'>,
+  root: Uint8Array,
+): Promise<Identity> {
+  checkSize(root, ROOT_SEED_BYTES)
+  const seed = await suite.hash.expand(root, IDENTITY_LABEL, SIZES.signatureSeed)
+  const identity = await identityFromSeed(suite, seed)
+  seed.fill(0)
+  return identity
+}
 
 /** The multicodec `mldsa-65-pub` (0x1211) as a varint. So a key of another scheme never has the same id. */
 const KEY_CODEC = Uint8Array.of(0x91, 0x24)

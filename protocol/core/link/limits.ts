@@ -17,12 +17,6 @@ export const LINK_OVERHEAD_BYTES = 64
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 /** How long a message that no caller waits for can wait for its acknowledgement. After that it is given up. */
 export const LINK_TTL_MS = 300_000
-/** Shortest time between two acknowledgements of a lane. The first one is sent at once. */
-export const ACK_SPACING_MS = 10
-/** The same for streams, which do not wait for single acknowledgements. Each costs both pages as much as a small message. */
-export const STREAMS_ACK_SPACING_MS = 40
-/** This many bytes are acknowledged at once. Otherwise a fast sender would wait with a full window. */
-export const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 /** Fragments are sent again after twice the round trip without an acknowledgement, within these limits. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
@@ -39,8 +33,6 @@ export const STRANGER_WAITS_MS = 5_000
 /** An unused link is deleted this long after its peer left, which is longer than any message waits. */
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
-/** A direct path is pinged after this time of silence. */
-export const PATH_PING_MS = 2_000
 /**
  * A path is silent if an answer is missing for four round trips and four times their jitter, from the first to the second of these times.
  * A very slow path gets two round trips, up to the third. So a cut is noticed within a second while there is traffic. A busy page may need
@@ -49,13 +41,4 @@ export const PATH_PING_MS = 2_000
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900
 export const PATH_SILENCE_MS = 1_500
-/**
- * Streams leave a silent path only after this time without an answer. A full line also looks silent: one fragment takes 2 s
- * at 250 kbit/s. Moving would send a whole window twice on that line.
- */
-export const STREAMS_SILENCE_MS = 6_000
-/** A direct path that works again is used after this time. It doubles with each failure, up to the maximum. */
-export const PATH_PROVING_MS = 500
-export const PATH_PROVING_MAX_MS = 16_000
-/** After working for this long, a direct path starts again with the shortest time. */
-export const PATH_STEADY_MS = 60_000
+export const PATH_SILENCE_MS = 1_500

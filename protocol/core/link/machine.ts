@@ -10,23 +10,22 @@
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { PathName } from '../base/path.ts'
+import type { PathName } from '../base/traffic.ts'
 import type { Priority } from '../base/priority-queue.ts'
-import { encodeInPieces, tryDecode } from '../wire/codec.ts'
+import { encodeInPieces, tryDecode, type Lane, type FrameOf, type LinkDataFrame, type LinkFrame } from '../wire/frames.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
-import type { Lane, LinkAckFrame, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
-import {
-  ACK_AFTER_BYTES,
-  ACK_SPACING_MS,
-  LINK_OVERHEAD_BYTES,
-  LINK_WINDOW_BYTES,
-  RESEND_MIN_MS,
-  STREAMS_ACK_SPACING_MS,
-} from './limits.ts'
+import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
+
+/** Shortest time between two acknowledgements of a lane. The first one is sent at once. */
+const ACK_SPACING_MS = 10
+/** The same for streams, which do not wait for single acknowledgements. Each costs both pages as much as a small message. */
+const STREAMS_ACK_SPACING_MS = 40
+/** This many bytes are acknowledged at once. Otherwise a fast sender would wait with a full window. */
+const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 /** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
 export type ChannelName = 'control' | 'bulk' | 'gossip'
@@ -88,7 +87,7 @@ export type LinkEffect =
   /** The relay's messages have not been acknowledged for long. The peer may be unable to decrypt them. */
   | { readonly kind: 'unanswered' }
   /** The direct path works, for the first time or again. */
-  | { readonly kind: 'directHeard' }
+  | { readonly kind: 'directResponsive' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
 /** Identifies a received message. */
@@ -236,7 +235,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'abandon':
         for (const lane of LANES) {
           for (const { token } of this.#sending[lane].abandon())
-            this.#do({ kind: 'settled', token, outcome: 'abandoned' })
+            this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
         }
         return
       case 'wake':
@@ -246,13 +245,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Runs after every input. */
   #settle(nowMs: number): void {
-    if (this.#direct?.check(nowMs)) this.#do({ kind: 'directSilent' })
+    if (this.#direct?.check(nowMs)) this.#emit({ kind: 'directSilent' })
     for (const [path, token] of this.#direct?.pingsDue(this.#relayUp, nowMs) ?? [])
       this.#transmit(path, 'control', { kind: 'linkPing', token })
     this.#choosePath()
     for (const lane of LANES) {
       const sending = this.#sending[lane]
-      for (const { token } of sending.expire(nowMs)) this.#do({ kind: 'settled', token, outcome: 'timeout' })
+      for (const { token } of sending.expire(nowMs)) this.#emit({ kind: 'settled', token, outcome: 'timeout' })
       this.#pump(sending, nowMs)
       if (!this.#expectsVerdict) this.#acknowledge(lane, nowMs)
     }
@@ -261,10 +260,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #choosePath(): void {
     const relay = this.#relayUp ? 'relay' : undefined
     const path = this.#direct?.choose(relay) ?? relay
-    if (path !== this.#path) this.#do({ kind: 'pathChanged', path })
+    if (path !== this.#path) this.#emit({ kind: 'pathChanged', path })
     this.#path = path
     const isDirectAlive = this.#direct?.isAlive === true
-    if (isDirectAlive !== this.#isDirectAlive) this.#do({ kind: 'directChanged' })
+    if (isDirectAlive !== this.#isDirectAlive) this.#emit({ kind: 'directChanged' })
     this.#isDirectAlive = isDirectAlive
   }
 
@@ -275,7 +274,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#transmitAll(path, moved, nowMs)
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
     this.#transmitAll(path, sending.resend(this.#epoch, path, roundTripMs, nowMs), nowMs)
-    if (sending.takeUnanswered() && path === 'relay') this.#do({ kind: 'unanswered' })
+    if (sending.takeUnanswered() && path === 'relay') this.#emit({ kind: 'unanswered' })
     for (;;) {
       const frame = sending.next(this.#epoch, path, nowMs)
       if (frame === undefined) return
@@ -287,38 +286,38 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #frame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    if (this.#direct?.heard(path, frame, nowMs)) this.#do({ kind: 'directHeard' })
+    if (this.#direct?.heard(path, frame, nowMs)) this.#emit({ kind: 'directResponsive' })
     switch (frame?.kind) {
       case 'linkData':
         return this.#data(frame, path)
       case 'linkAck':
         return this.#acknowledged(frame, path, nowMs)
       case 'linkDatagram':
-        return this.#do({ kind: 'deliverDatagram', data: frame.data, via: path })
+        return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
       case 'linkPing':
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
       case 'linkPong':
         return this.#measured(path, this.#direct?.ponged(path, frame.token, nowMs))
       default:
-        return this.#do({ kind: 'drop', reason: frame === undefined ? 'malformed' : 'unexpected' })
+        return this.#emit({ kind: 'drop', reason: frame === undefined ? 'malformed' : 'unexpected' })
     }
   }
 
   #data(frame: LinkDataFrame, path: PathName): void {
-    if (frame.base > frame.seq) return this.#do({ kind: 'drop', reason: 'malformed' })
+    if (frame.base > frame.seq) return this.#emit({ kind: 'drop', reason: 'malformed' })
     const receiving = this.#receivingFor(frame.epoch)
-    if (receiving === undefined) return this.#do({ kind: 'drop', reason: 'stale' })
+    if (receiving === undefined) return this.#emit({ kind: 'drop', reason: 'stale' })
     const needsVerdicts = this.#needsVerdicts && (frame.lane === 'control' || frame.lane === 'replies')
     const lane =
       receiving.lanes[frame.lane] ??
       new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
     receiving.lanes[frame.lane] = lane
     const { messages, drop } = lane.take(frame)
-    if (drop !== undefined) this.#do({ kind: 'drop', reason: drop })
+    if (drop !== undefined) this.#emit({ kind: 'drop', reason: drop })
     this.#owe(frame.lane, path)
     this.#expectsVerdict = needsVerdicts && messages.length > 0
     for (const { data, seq } of messages)
-      this.#do({
+      this.#emit({
         kind: 'deliver',
         lane: frame.lane,
         data,
@@ -337,12 +336,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return this.#receiving
   }
 
-  #acknowledged(frame: LinkAckFrame, path: PathName, nowMs: number): void {
-    if (frame.epoch !== this.#epoch) return this.#do({ kind: 'drop', reason: 'stale' })
+  #acknowledged(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
+    if (frame.epoch !== this.#epoch) return this.#emit({ kind: 'drop', reason: 'stale' })
     const sending = this.#sending[frame.lane]
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) this.#direct?.answered(path, nowMs, this.flyingBytes > 0)
-    else this.#do({ kind: 'drop', reason: drop })
+    else this.#emit({ kind: 'drop', reason: drop })
     // Streams measure their own queue, not the path.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
       this.#measured(roundTrip.via, roundTrip.ms)
@@ -351,7 +350,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       if (message.expired) continue
       const { token } = message
       const reason = rejections.get(seq)
-      this.#do(
+      this.#emit(
         reason === undefined
           ? { kind: 'settled', token, outcome: 'acknowledged', via }
           : { kind: 'rejected', token, reason },
@@ -409,10 +408,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #transmit(path: PathName, channel: ChannelName, frame: LinkFrame, nowMs?: number): void {
     if (nowMs !== undefined) this.#direct?.sent(path, frame, nowMs)
-    this.#do({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
+    this.#emit({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
   }
 
-  #do(effect: LinkEffect): void {
+  #emit(effect: LinkEffect): void {
     this.#effects.push(effect)
   }
 }

@@ -2,22 +2,26 @@
 // acknowledgements, and pings with pongs. While the relay works too, `PathChoice` compares the two.
 // See README.md beside this file.
 
-import type { PathName } from '../base/path.ts'
+import { backoffMs } from '../base/backoff.ts'
+import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
-import {
-  FRAGMENT_BYTES_MAX,
-  PATH_PING_MS,
-  PATH_PROVING_MAX_MS,
-  PATH_PROVING_MS,
-  PATH_SILENCE_MIN_MS,
-  PATH_SILENCE_MS,
-  PATH_STEADY_MS,
-  STREAMS_SILENCE_MS,
-} from './limits.ts'
-import { smoothed } from './round-trip.ts'
-import { silentAfterMs } from './silence.ts'
+import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
+import { smoothed, silentAfterMs } from './round-trip.ts'
+
+/** A direct path is pinged after this time of silence. */
+export const PATH_PING_MS = 2_000
+/**
+ * Streams leave a silent path only after this time without an answer. A full line also looks silent: one fragment takes 2 s
+ * at 250 kbit/s. Moving would send a whole window twice on that line.
+ */
+export const STREAMS_SILENCE_MS = 6_000
+/** A direct path that works again is used after this time. It doubles with each failure, up to the maximum. */
+export const PATH_PROVING_MS = 500
+const PATH_PROVING_MAX_MS = 16_000
+/** After working for this long, a direct path starts again with the shortest time. */
+const PATH_STEADY_MS = 60_000
 
 type State =
   | { readonly kind: 'down' }
@@ -45,7 +49,7 @@ export class PathHealth {
   #roundTripMs: number | undefined
   #jitterMs = 0
   /** The token of the last ping until its answer. */
-  #asked: number | undefined
+  #pendingPing: number | undefined
   #loss = 0
   readonly #choice: PathChoice
 
@@ -106,7 +110,7 @@ export class PathHealth {
     this.#owedSinceMs = undefined
     this.#everAlive = false
     this.#relapses = 0
-    this.#asked = undefined
+    this.#pendingPing = undefined
     this.#loss = 0
   }
 
@@ -125,7 +129,7 @@ export class PathHealth {
     this.#heardAtMs = nowMs
     if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') this.#unansweredSinceMs = undefined
     if (this.#state.kind !== 'silent') return false
-    const forMs = Math.min(PATH_PROVING_MAX_MS, PATH_PROVING_MS * 2 ** (this.#relapses - 1))
+    const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
     this.#state = this.#everAlive
       ? { kind: 'proving', untilMs: nowMs + forMs }
       : { kind: 'alive', sinceMs: nowMs }
@@ -169,8 +173,8 @@ export class PathHealth {
       return roundTripMs
     }
     this.#owedSinceMs = undefined
-    if (this.#asked === token) this.#loss -= this.#loss / LOSS_PINGS
-    this.#asked = undefined
+    if (this.#pendingPing === token) this.#loss -= this.#loss / LOSS_PINGS
+    this.#pendingPing = undefined
     return nowMs - this.#pingedAtMs
   }
 
@@ -199,9 +203,9 @@ export class PathHealth {
     }
     if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) return []
     this.#pingedAtMs = nowMs
-    if (this.#asked !== undefined) this.#loss += (1 - this.#loss) / LOSS_PINGS
+    if (this.#pendingPing !== undefined) this.#loss += (1 - this.#loss) / LOSS_PINGS
     this.#token = (this.#token + 1) >>> 0
-    this.#asked = this.#token
+    this.#pendingPing = this.#token
     if (this.#state.kind !== 'silent') this.#owedSinceMs ??= nowMs
     return [['webrtc', this.#token]]
   }

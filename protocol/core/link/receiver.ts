@@ -3,6 +3,7 @@
 // On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not pass a message until the host has said
 // whether the application will get it, and it lists the messages that were rejected.
 
+import { concat } from '../crypto/suite.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { LinkDataFrame, RejectedMessage } from '../wire/frames.ts'
@@ -146,7 +147,8 @@ export class ReceivingLane {
       return false
     }
     if (frame.last) {
-      messages.push({ data: joined(this.#pieces, this.#piecesBytes), seq: frame.seq })
+      const data = this.#pieces.length === 1 ? frame.fragment : concat(this.#pieces)
+      messages.push({ data, seq: frame.seq })
       if (this.#needsVerdicts) this.#undecided.add(frame.seq)
       this.#held.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
       this.#pieces = []
@@ -167,16 +169,4 @@ function costOf(fragment: Uint8Array): number {
 /** Copies a small fragment, because a view would keep the whole WebSocket message in memory. */
 function alone(fragment: Uint8Array): Uint8Array {
   return fragment.buffer.byteLength > 2 * costOf(fragment) ? fragment.slice() : fragment
-}
-
-function joined(pieces: readonly Uint8Array[], bytes: number): Uint8Array {
-  const [only] = pieces
-  if (pieces.length === 1 && only !== undefined) return only
-  const whole = new Uint8Array(bytes)
-  let at = 0
-  for (const piece of pieces) {
-    whole.set(piece, at)
-    at += piece.length
-  }
-  return whole
 }

@@ -1,17 +1,13 @@
 // Sends one lane: splits messages into fragments, and keeps those until they are acknowledged.
 
+import { RESEND_MAX_MS } from './limits.ts'
 import type { DropReason } from '../base/drops.ts'
-import type { PathName } from '../base/path.ts'
+import type { PathName } from '../base/traffic.ts'
 import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
-import {
-  FRAGMENT_BYTES_MAX,
-  LINK_OVERHEAD_BYTES,
-  LINK_WINDOW_BYTES,
-  RESEND_MAX_MS,
-  RESEND_MIN_MS,
-} from './limits.ts'
+import { FRAGMENT_BYTES_MAX, LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
+
 
 export interface Message {
   /** Identifies the message. The host gets it back when the message is settled. */
@@ -66,7 +62,7 @@ export interface Acknowledged {
 export class SendingLane {
   readonly lane: Lane
   readonly #waiting = new PriorityQueue<Message>()
-  readonly #flying = new Queue<Fragment>()
+  readonly #inFlight = new Queue<Fragment>()
   #via: PathName | undefined
   #flyingBytes = 0
   #nextSeq = 0
@@ -83,7 +79,7 @@ export class SendingLane {
   }
 
   get base(): number {
-    return this.#flying.at(0)?.seq ?? this.#nextSeq
+    return this.#inFlight.at(0)?.seq ?? this.#nextSeq
   }
 
   get waitingMessages(): number {
@@ -118,15 +114,15 @@ export class SendingLane {
     const message = this.#waiting.first()
     if (message === undefined) return undefined
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
-    const cost = this.#flyingBytes + bytes.length + (this.#flying.length + 1) * LINK_OVERHEAD_BYTES
-    if (this.#flying.length > 0 && cost > this.#windowBytes) return undefined
+    const cost = this.#flyingBytes + bytes.length + (this.#inFlight.length + 1) * LINK_OVERHEAD_BYTES
+    if (this.#inFlight.length > 0 && cost > this.#windowBytes) return undefined
     const first = message.cut === 0
     message.cut += bytes.length
     const last = message.cut === message.data.length
     if (last) this.#waiting.shift()
     const seq = this.#nextSeq++
     const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, repeated: false }
-    this.#flying.push(fragment)
+    this.#inFlight.push(fragment)
     this.#flyingBytes += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
     return this.#frame(fragment, epoch)
@@ -139,15 +135,15 @@ export class SendingLane {
     const settled: Settled[] = []
     let roundTrip: Acknowledged['roundTrip']
     let progress = false
-    for (let fragment = this.#flying.at(0); fragment !== undefined; fragment = this.#flying.at(0)) {
+    for (let fragment = this.#inFlight.at(0); fragment !== undefined; fragment = this.#inFlight.at(0)) {
       if (fragment.seq >= next) break
-      this.#flying.shift()
+      this.#inFlight.shift()
       this.#flyingBytes -= fragment.bytes.length
       progress = true
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
       if (fragment.last) settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
     }
-    if (roundTrip !== undefined) this.#resendMs = patienceFor(roundTrip.ms)
+    if (roundTrip !== undefined) this.#resendMs = resendTimeoutFor(roundTrip.ms)
     if (progress) this.#progressed(next, nowMs)
     return roundTrip === undefined ? { settled } : { settled, roundTrip }
   }
@@ -165,7 +161,7 @@ export class SendingLane {
     recovery.due = false
     const frames: LinkDataFrame[] = []
     for (let i = recovery.sentTo - this.base; frames.length < recovery.fragments; i++) {
-      const fragment = this.#flying.at(i)
+      const fragment = this.#inFlight.at(i)
       if (fragment === undefined) break
       frames.push(this.#again(fragment, epoch, via, nowMs))
     }
@@ -179,10 +175,10 @@ export class SendingLane {
     this.#via = via
     this.#recovery = undefined
     this.#resendAtMs = undefined
-    if (via === undefined || this.#flying.length === 0) return []
+    if (via === undefined || this.#inFlight.length === 0) return []
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = nowMs + this.#timeoutMs
-    return [...this.#flying].map((fragment) => this.#again(fragment, epoch, via, nowMs))
+    return [...this.#inFlight].map((fragment) => this.#again(fragment, epoch, via, nowMs))
   }
 
   /**
@@ -209,7 +205,7 @@ export class SendingLane {
         overdue.push(message)
       }
     }
-    for (const { message } of this.#flying) check(message)
+    for (const { message } of this.#inFlight) check(message)
     for (const message of this.#waiting) check(message)
     this.#soonestMs = soonestMs
     if (overdue.length > 0) this.#dropExpired()
@@ -218,14 +214,14 @@ export class SendingLane {
 
   /** The caller gave up the message. Treats it as timed out. */
   cancel(token: number): void {
-    for (const { message } of this.#flying) if (message.token === token) message.expired = true
+    for (const { message } of this.#inFlight) if (message.token === token) message.expired = true
     for (const message of this.#waiting) if (message.token === token) message.expired = true
     this.#dropExpired()
   }
 
   /** Returns when to call `expire`. It may be too early, never too late. */
   nextDeadlineMs(): number | undefined {
-    return this.#flying.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
+    return this.#inFlight.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
       ? this.#soonestMs
       : undefined
   }
@@ -236,10 +232,10 @@ export class SendingLane {
   }
 
   #progressed(next: number, nowMs: number): void {
-    this.#resendAtMs = this.#flying.length > 0 ? nowMs + this.#timeoutMs : undefined
+    this.#resendAtMs = this.#inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
     const recovery = this.#recovery
     if (recovery === undefined || next < recovery.sentTo) return
-    if (next > recovery.sentTo || this.#flying.length === 0) {
+    if (next > recovery.sentTo || this.#inFlight.length === 0) {
       this.#recovery = undefined // The following fragments had arrived before.
     } else {
       recovery.fragments *= 2
@@ -254,14 +250,14 @@ export class SendingLane {
   /** In the order in which they were sent. A message can be both partly sent and partly waiting. */
   #unsettled(): Message[] {
     const messages = new Set<Message>()
-    for (const { message } of this.#flying) messages.add(message)
+    for (const { message } of this.#inFlight) messages.add(message)
     for (const message of this.#waiting) messages.add(message)
     return [...messages].filter((message) => !message.expired)
   }
 
   #forget(): void {
     this.#waiting.clear()
-    this.#flying.clear()
+    this.#inFlight.clear()
     this.#flyingBytes = 0
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
@@ -282,6 +278,6 @@ export class SendingLane {
 }
 
 /** Only a measured round trip shortens the wait. On a slower path, everything would be sent twice forever. */
-function patienceFor(roundTripMs: number): number {
+function resendTimeoutFor(roundTripMs: number): number {
   return Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
 }

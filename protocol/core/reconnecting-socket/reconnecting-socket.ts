@@ -4,24 +4,32 @@
 // Only the newest socket counts. Events of older ones are ignored. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the
 // machine cannot spin.
 
-import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../admission/limits.ts'
+import { backoffMs } from '../base/backoff.ts'
+import { NEVER } from '../base/units.ts'
 import { nameOf } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
-import {
-  JOIN_TIMEOUT_MS,
-  KEEP_ALIVE_MAX_MS,
-  KEEP_ALIVE_MIN_MS,
-  LATE_ATTEMPT_MS,
-  PONG_SUSPECT_MS,
-  PONG_TIMEOUT_MS,
-  RECONNECT_BASE_MS,
-  RECONNECT_EAGER_MAX_MS,
-  RECONNECT_MAX_MS,
-  STEADY_MS,
-  UNANSWERED_MS,
-} from './limits.ts'
+import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
+
+/** An attempt ends if the edge has not accepted the socket by then. Twice a slow mobile handshake. */
+export const JOIN_TIMEOUT_MS = 10_000
+/** The client pings early if the edge has said nothing for this long after a message. So a sender soon notices a dead edge. */
+const UNANSWERED_MS = 1_000
+/** The same after the network changed, or after a direct path fell silent. A slow mobile round trip. */
+export const PONG_SUSPECT_MS = 1_200
+/** The maximum during the grace period. With longer waits, a client would often be dropped although its network had come back in time. */
+const RECONNECT_EAGER_MAX_MS = 4_000
+/** The doubling ends after the socket lived this long. So an edge that accepts and drops sockets is not flooded. */
+const STEADY_MS = 5_000
+/** The edge may choose a ping period between these. */
+const KEEP_ALIVE_MIN_MS = 100
+const KEEP_ALIVE_MAX_MS = 60_000
+
+/** Time between two requests to the same room. */
+export const PASS_RENEWAL_RETRY_MS = 60_000
+/** The client gives up when more passes in a row are refused. A new secret reaches one machine of the edge before another. */
+export const PASS_REFUSALS_MAX = 2
 
 export type SocketState =
   | 'idle'
@@ -112,7 +120,6 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'pass-foreign',
 ] satisfies SocketEnd[]
 
-const NEVER = Number.POSITIVE_INFINITY
 
 export class ReconnectingSocket {
   readonly #random: Random
@@ -304,7 +311,7 @@ export class ReconnectingSocket {
     if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) this.#attempts = 0
     if (this.#attempts === 0) this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
     const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
-    const capMs = Math.min(maxMs, RECONNECT_BASE_MS * 2 ** this.#attempts++)
+    const capMs = backoffMs(this.#attempts++, RECONNECT_BASE_MS, maxMs)
     this.#state = 'waiting'
     this.#overAtMs = nowMs + this.#random() * capMs
     this.#owner.interrupted(nowMs)

@@ -4,10 +4,14 @@
 // that the pass belongs to the peer in the frame. Then it sends the frame and the pass's grant to the room, in headers that only the Worker
 // sets. So the room trusts the Worker, never the client.
 
-import { fromBase64url } from '../base/encoding.ts'
-import { tryDecode } from '../wire/codec.ts'
+import { fromBase64url, toBase64url } from '../base/encoding.ts'
+import { tryDecode, type JoinFrame, encode } from '../wire/frames.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
-import type { JoinFrame } from '../wire/frames.ts'
+
+/** Returns the subprotocols that a client offers: the protocol's name, its join, and its pass or its request for one. */
+export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
+  return [SUBPROTOCOL, JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)), PASS_SUBPROTOCOL_PREFIX + pass]
+}
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'

@@ -1,6 +1,7 @@
 // The frames of streams. Many share one message of the lane, so each has a length, unlike the
 // frames of a socket. This code loads only with streams.
 
+import * as t from '../base/codec.ts'
 import { nameOf, Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
 
 /**
@@ -31,27 +32,28 @@ export const STREAM_REFUSAL = {
 
 export type StreamRefusal = keyof typeof STREAM_REFUSAL
 
-export type StreamFrame =
-  | { readonly kind: 'open'; readonly stream: number; readonly label: string }
-  | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array }
-  | { readonly kind: 'end' | 'accept' | 'confirm'; readonly stream: number }
-  | { readonly kind: 'reset' | 'stop'; readonly stream: number; readonly code: number }
-  | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
-  | { readonly kind: 'window'; readonly stream: number; readonly moreBytes: number }
-  | {
-      readonly kind: 'over'
-      readonly instance: number
-      readonly mineBelow: number
-      readonly yoursBelow: number
-    }
+const stream = t.u32
+const FRAME = t.union(
+  {
+    open: { stream, label: t.sized(t.text, t.u8) },
+    data: { stream, bytes: t.sized(t.rest) },
+    end: { stream },
+    reset: { stream, code: t.u32 },
+    stop: { stream, code: t.u32 },
+    refuse: { stream, reason: t.code(STREAM_REFUSAL) },
+    window: { stream, moreBytes: t.u32 },
+    over: { instance: t.u32, mineBelow: t.u32, yoursBelow: t.u32 },
+    accept: { stream },
+    confirm: { stream },
+  },
+  { numbers: STREAM_FRAME },
+)
 
-export interface StreamsMessage {
-  /** The sender's instance. */
-  readonly from: number
-  /** The receiver's instance. 0: not known yet. */
-  readonly to: number
-  readonly frames: readonly StreamFrame[]
-}
+/** `from` and `to` are the instances of the sender and the receiver. `to` is 0 while the sender does not know it. */
+const MESSAGE = t.record({ from: t.u32, to: t.u32, frames: t.list(FRAME) })
+
+export type StreamFrame = t.Infer<typeof FRAME>
+export type StreamsMessage = t.Infer<typeof MESSAGE>
 
 export const DATA_HEADER_BYTES = 7
 export const END_BYTES = 5
@@ -66,73 +68,10 @@ export function writeDataHeader(stream: number, length: number, writer: Writer):
 }
 
 export function writeStreamFrame(frame: StreamFrame, to: Writer): void {
-  to.u8(STREAM_FRAME[frame.kind])
-  switch (frame.kind) {
-    case 'open': {
-      const label = utf8(frame.label)
-      to.u32(frame.stream).u8(label.length).bytes(label)
-      return
-    }
-    case 'data':
-      to.u32(frame.stream).u16(frame.bytes.length).bytes(frame.bytes) // The same layout as in writeDataHeader.
-      return
-    case 'end':
-    case 'accept':
-    case 'confirm':
-      to.u32(frame.stream)
-      return
-    case 'reset':
-    case 'stop':
-      to.u32(frame.stream).u32(frame.code)
-      return
-    case 'refuse':
-      to.u32(frame.stream).u8(STREAM_REFUSAL[frame.reason])
-      return
-    case 'window':
-      to.u32(frame.stream).u32(frame.moreBytes)
-      return
-    case 'over':
-      to.u32(frame.instance).u32(frame.mineBelow).u32(frame.yoursBelow)
-      return
-  }
+  FRAME.write(frame, to)
 }
 
-/** Throws only WireError. Data is returned as views of the message. */
+/** Data is returned as views of the message. Throws a WireError if the message is malformed. */
 export function decodeStreams(message: Uint8Array): StreamsMessage {
-  const from = new Reader(message)
-  const header = { from: from.u32(), to: from.u32() }
-  const frames: StreamFrame[] = []
-  while (from.remaining > 0) frames.push(readFrame(from))
-  return { ...header, frames }
-}
-
-function readFrame(from: Reader): StreamFrame {
-  const type = from.u8()
-  const kind = nameOf(STREAM_FRAME, type)
-  switch (kind) {
-    case undefined:
-      throw new WireError('unknown-type')
-    case 'open':
-      return { kind, stream: from.u32(), label: from.text(from.u8()) }
-    case 'data':
-      return { kind, stream: from.u32(), bytes: from.bytes(from.u16()) }
-    case 'end':
-    case 'accept':
-    case 'confirm':
-      return { kind, stream: from.u32() }
-    case 'reset':
-    case 'stop':
-      return { kind, stream: from.u32(), code: from.u32() }
-    case 'refuse': {
-      const stream = from.u32()
-      const number = from.u8()
-      const reason = nameOf(STREAM_REFUSAL, number)
-      if (reason === undefined) throw new WireError('bad-value')
-      return { kind, stream, reason }
-    }
-    case 'window':
-      return { kind, stream: from.u32(), moreBytes: from.u32() }
-    case 'over':
-      return { kind, instance: from.u32(), mineBelow: from.u32(), yoursBelow: from.u32() }
-  }
+  return t.decode(MESSAGE, message)
 }

@@ -10,22 +10,81 @@
 // 6. A half is `acknowledged` only if the peer has accepted the stream, has all bytes, and had not stopped reading. The link's own
 // acknowledgement proves none of that.
 
+import { unlessMalformed } from '../base/codec.ts'
 import { WireError } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { StreamRefusal } from './frames.ts'
-import { decodeStreams, type StreamFrame, type StreamsMessage } from './frames.ts'
-import {
-  STREAM_REFUSALS_MAX,
-  STREAMS_GROWTH_BYTES_MAX,
-  STREAMS_MAX,
-  STREAMS_MESSAGE_BYTES_MAX,
-  STREAMS_UNSETTLED_BYTES_MAX,
-  STREAMS_UNSETTLED_MESSAGES_MAX,
-} from './limits.ts'
+import { type StreamRefusal, decodeStreams, type StreamFrame, type StreamsMessage } from './frames.ts'
+import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
-import type { Failure, StreamsEffect, StreamsInput } from './types.ts'
+import { MIB, KIB } from '../base/units.ts'
+import { LINK_WINDOW_BYTES } from '../link/limits.ts'
+
+/**
+ * Streams that a peer can have open on a link. Each may hold its first window, so a hostile peer
+ * can fill 64 MiB if the application accepts all streams and reads none. Above: refused as
+ * `too-many`. On our own side `open` throws `queue-full`.
+ */
+export const STREAMS_MAX = 8_192
+/** How much all windows of a link can grow together. Above: windows keep their size. */
+export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
+/** Unacknowledged bytes in the lane. Enough to keep it busy. Other data waits in its stream. */
+export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
+/** Unacknowledged messages in the lane. Small writes are sent at once up to this number, and share messages above it. */
+export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
+/** Refusals that wait. Only a peer that opens streams and acknowledges nothing reaches this. Above: not sent. */
+export const STREAM_REFUSALS_MAX = 1_024
+
+export type StreamsInput =
+  /** `stream` is a number from `reserve`. */
+  | { readonly kind: 'open'; readonly stream: number; readonly label: string }
+  /** Do not change the bytes until `drained`, or until the stream has ended. */
+  | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
+  /** The application has written everything. */
+  | { readonly kind: 'end'; readonly stream: number }
+  /** The application aborts its half. */
+  | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
+  /** The application does not want to read more. */
+  | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
+  /** The answer to `opened`, unless it is `refuse`. The peer's `end` is not confirmed before this. */
+  | { readonly kind: 'accept'; readonly stream: number }
+  | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
+  /** The application has read this many bytes. */
+  | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
+  | { readonly kind: 'message'; readonly message: Uint8Array }
+  /** The peer acknowledged a message of the lane. */
+  | { readonly kind: 'settled'; readonly token: number }
+  /** The link gave up its unacknowledged messages. */
+  | { readonly kind: 'abandoned' }
+  | { readonly kind: 'wake' }
+
+/** `lost`: the peer is gone, or does not know the stream. */
+export type Failure =
+  | { readonly why: 'reset' | 'stop'; readonly code: number }
+  | { readonly why: 'refused'; readonly reason: StreamRefusal }
+  | { readonly why: 'lost' | 'over-window' }
+
+export type StreamsEffect =
+  | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
+  | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
+  /** The peer has accepted a stream that we opened. */
+  | { readonly kind: 'accepted'; readonly stream: number }
+  /** A copy, which the receiver may keep. */
+  | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
+  /** The peer has sent everything. */
+  | { readonly kind: 'ended'; readonly stream: number }
+  /** Most written data was sent, so more can be written. */
+  | { readonly kind: 'drained'; readonly stream: number }
+  /** The peer has our whole half, with its end, and keeps it for its application. */
+  | { readonly kind: 'acknowledged'; readonly stream: number }
+  | {
+      readonly kind: 'failed'
+      readonly stream: number
+      readonly half: 'sending' | 'receiving' | 'both'
+      readonly failure: Failure
+    }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
 
 export interface StreamsOptions {
   /** A number other than 0 that no other machine of the link ever has. */
@@ -51,7 +110,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   readonly #firstOfPeer: number
   readonly #streams = new Map<number, Stream>()
   readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
-  readonly #make = new MessageBuilder()
+  readonly #builder = new MessageBuilder()
   readonly #unsettled = new Map<number, Unsettled>()
   #unsettledBytes = 0
   /** When the link last acknowledged a message of ours. */
@@ -61,7 +120,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #tokens = 0
   #peer: number | undefined
   /** True if the peer has sent something since we last gave up all streams. */
-  #heard = false
+  #isPeerActive = false
   /** True if the peer must learn our instance, even without data. */
   #helloDue = false
   #nextOfMine: number
@@ -139,47 +198,47 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return
       default: {
         const stream = this.#streams.get(input.stream)
-        if (stream !== undefined) this.#asked(stream, input)
+        if (stream !== undefined) this.#applicationCall(stream, input)
       }
     }
   }
 
   // ---- calls of the application --------------------------------------------------------------
 
-  #asked(stream: Stream, input: Extract<StreamsInput, { readonly stream: number }>): void {
+  #applicationCall(stream: Stream, input: Extract<StreamsInput, { readonly stream: number }>): void {
     switch (input.kind) {
       case 'open':
         stream.openDue = input.label
-        return this.#make.tell(stream)
+        return this.#builder.queueControl(stream)
       case 'write':
         if (stream.sending !== 'open') return
         stream.write(input.bytes)
-        return this.#make.offer(stream)
+        return this.#builder.offer(stream)
       case 'end':
         if (stream.sending !== 'open') return
         stream.sending = 'ending'
-        return this.#make.offer(stream)
+        return this.#builder.offer(stream)
       case 'reset':
         if (stream.sending === 'done') return
         // Once the `end` is on its way, the peer keeps the data.
         this.#breakOff(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
-        this.#make.tell(stream)
+        this.#builder.queueControl(stream)
         return this.#forgetIfOver(stream)
       case 'stop':
         if (stream.receiving === 'open' || stream.confirmDue) stream.stopDue = input.code
         stream.breakOffReceiving()
-        this.#make.tell(stream)
+        this.#builder.queueControl(stream)
         return this.#forgetIfOver(stream)
       case 'accept':
         stream.isAccepted = stream.acceptDue = true
-        return this.#make.tell(stream)
+        return this.#builder.queueControl(stream)
       case 'refuse':
         this.#forget(stream)
         return this.#refuse(stream.id, input.reason)
       case 'read':
         if (stream.read(input.bytes)) {
           stream.windowDue = true
-          this.#make.tell(stream)
+          this.#builder.queueControl(stream)
         }
         return this.#forgetIfOver(stream)
     }
@@ -194,10 +253,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   #message(bytes: Uint8Array): void {
     if (bytes.length > STREAMS_MESSAGE_BYTES_MAX) return this.#drop('too-large')
-    const message = tryDecode(bytes)
+    const message = unlessMalformed(() => decodeStreams(bytes))
     if (message === undefined || message.from === 0) return this.#drop('malformed')
-    if (message.from !== this.#peer) this.#met(message.from)
-    this.#heard = true
+    if (message.from !== this.#peer) this.#peerInstanceChanged(message.from)
+    this.#isPeerActive = true
     if (message.to !== 0 && message.to !== this.#instance) {
       this.#helloDue = true
       return this.#drop('stale')
@@ -206,8 +265,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /** Learns the peer's instance. A new one knows none of the old streams, but those that we opened since we gave up. */
-  #met(peer: number): void {
-    if (this.#peer !== undefined && this.#heard) this.#loseAll()
+  #peerInstanceChanged(peer: number): void {
+    if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
     this.#peer = peer
     this.#nextOfPeer = this.#firstOfPeer
     this.#helloDue = true
@@ -226,17 +285,17 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         stream.receiving = 'done'
         stream.windowDue = false
         stream.confirmDue = true
-        this.#make.tell(stream)
-        return this.#do({ kind: 'ended', stream: stream.id })
+        this.#builder.queueControl(stream)
+        return this.#emit({ kind: 'ended', stream: stream.id })
       case 'accept':
         if (!stream.mine || stream.isAccepted) return this.#drop('unexpected')
         stream.isAccepted = true
-        return this.#do({ kind: 'accepted', stream: stream.id })
+        return this.#emit({ kind: 'accepted', stream: stream.id })
       case 'confirm':
         if (stream.sending !== 'unconfirmed')
           return this.#drop(stream.sending === 'done' ? 'stale' : 'unexpected')
         stream.sending = 'done'
-        this.#do({ kind: 'acknowledged', stream: stream.id })
+        this.#emit({ kind: 'acknowledged', stream: stream.id })
         return this.#forgetIfOver(stream)
       case 'reset':
         if (stream.receiving === 'done') return this.#drop('stale')
@@ -255,7 +314,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       case 'window':
         if (stream.sending === 'done') return this.#drop('stale')
         stream.credit(frame.moreBytes)
-        return this.#make.offer(stream)
+        return this.#builder.offer(stream)
     }
   }
 
@@ -268,7 +327,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return this.#refuse(id, 'too-many')
     }
     this.#streams.set(id, new Stream(id, false, this.#pool))
-    this.#do({ kind: 'opened', stream: id, label })
+    this.#emit({ kind: 'opened', stream: id, label })
   }
 
   #data(stream: Stream, view: Uint8Array): void {
@@ -279,10 +338,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#breakOff(stream, stream.sending === 'done' ? undefined : 0)
       stream.breakOffReceiving()
       stream.stopDue = 0
-      this.#make.tell(stream)
+      this.#builder.queueControl(stream)
       return this.#fail(stream.id, 'both', { why: 'over-window' })
     }
-    if (view.length > 0) this.#do({ kind: 'data', stream: stream.id, bytes: view.slice() })
+    if (view.length > 0) this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
   }
 
   /** Returns true if the stream has ended. Late frames may still arrive. */
@@ -291,7 +350,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #refuse(id: number, reason: StreamRefusal): void {
-    const { refusals } = this.#make
+    const { refusals } = this.#builder
     if (refusals.length < STREAM_REFUSALS_MAX) refusals.push({ id, reason })
   }
 
@@ -311,8 +370,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#loseAll()
     const any = this.#nextOfMine > 1 || this.#nextOfPeer > 1 || this.#peer !== undefined
     const [instance, mineBelow, yoursBelow] = [this.#peer ?? 0, this.#nextOfMine, this.#nextOfPeer]
-    this.#make.over = any ? { kind: 'over', instance, mineBelow, yoursBelow } : undefined
-    this.#heard = false
+    this.#builder.over = any ? { kind: 'over', instance, mineBelow, yoursBelow } : undefined
+    this.#isPeerActive = false
   }
 
   #forgetUnsettled(): void {
@@ -322,7 +381,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   #loseAll(): void {
     for (const stream of this.#streams.values()) this.#lose(stream)
-    this.#make.clear()
+    this.#builder.clear()
   }
 
   #lose(stream: Stream): void {
@@ -339,7 +398,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (stream.mine) this.#mine--
     stream.breakOff()
     stream.release()
-    this.#make.forget(stream)
+    this.#builder.forget(stream)
   }
 
   // ---- to the lane --------------------------------------------------------------------------------------------
@@ -353,8 +412,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       // While the lane is busy, small amounts wait for more data.
       const patient = this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
       // After giving up, messages are for any instance of the peer.
-      const to = this.#heard ? (this.#peer ?? 0) : 0
-      const made = this.#make.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
+      const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
+      const made = this.#builder.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
       if (made === undefined) return
       this.#helloDue = false
       const { message, senders, drained, maybeEnded } = made
@@ -362,9 +421,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       const token = ++this.#tokens
       this.#unsettled.set(token, { bytes: message.length, senders })
       this.#unsettledBytes += message.length
-      this.#do({ kind: 'send', token, message })
+      this.#emit({ kind: 'send', token, message })
       for (const stream of senders) stream.unsettledMessages++
-      for (const stream of drained) this.#do({ kind: 'drained', stream })
+      for (const stream of drained) this.#emit({ kind: 'drained', stream })
       for (const stream of maybeEnded) this.#forgetIfOver(stream)
     }
   }
@@ -382,23 +441,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #fail(stream: number, half: 'sending' | 'receiving' | 'both', failure: Failure): void {
-    this.#do({ kind: 'failed', stream, half, failure })
+    this.#emit({ kind: 'failed', stream, half, failure })
   }
 
   #drop(reason: DropReason): void {
-    this.#do({ kind: 'drop', reason })
+    this.#emit({ kind: 'drop', reason })
   }
 
-  #do(effect: StreamsEffect): void {
+  #emit(effect: StreamsEffect): void {
     this.#effects.push(effect)
-  }
-}
-
-function tryDecode(bytes: Uint8Array): StreamsMessage | undefined {
-  try {
-    return decodeStreams(bytes)
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
   }
 }

@@ -3,17 +3,12 @@
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
-import type { StreamRefusal } from './frames.ts'
-import {
-  DATA_HEADER_BYTES,
-  END_BYTES,
-  type StreamFrame,
-  writeDataHeader,
-  writeStreamFrame,
-  writeStreamsHeader,
-} from './frames.ts'
-import { STREAM_LABEL_BYTES_MAX, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
+import { type StreamRefusal, DATA_HEADER_BYTES, END_BYTES, type StreamFrame, writeDataHeader, writeStreamFrame, writeStreamsHeader } from './frames.ts'
+import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
+
+/** Bytes of a stream's label in UTF-8. Its length has one byte. */
+const STREAM_LABEL_BYTES_MAX = 255
 
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
@@ -50,7 +45,7 @@ export class MessageBuilder {
   #gone = 0
 
   /** The stream has a control frame to send. */
-  tell(stream: Stream): void {
+  queueControl(stream: Stream): void {
     if (stream.urgent || !stream.owes) return
     stream.urgent = true
     this.#urgent.push(stream)
@@ -58,15 +53,15 @@ export class MessageBuilder {
 
   /** The stream may have data to send. */
   offer(stream: Stream): void {
-    if (stream.ringed || !stream.ready) return
-    stream.ringed = true
+    if (stream.isScheduled || !stream.ready) return
+    stream.isScheduled = true
     this.#ring.push(stream)
   }
 
   /** The stream has ended. Its entries are skipped, and removed when there are many. */
   forget(stream: Stream): void {
     stream.gone = true
-    if (!stream.urgent && !stream.ringed) return
+    if (!stream.urgent && !stream.isScheduled) return
     if (++this.#gone < GONE_MAX || this.#gone * 2 < this.#urgent.length + this.#ring.length) return
     this.#gone = 0
     this.#urgent.retain(({ gone }) => !gone)
@@ -115,13 +110,13 @@ export class MessageBuilder {
       stream.urgent = false
       if (stream.gone) continue
       if (stream.openDue !== undefined) senders.push(stream)
-      this.#tellAll(stream, writer)
+      this.#writeDueFrames(stream, writer)
       maybeEnded.push(stream)
     }
     return true
   }
 
-  #tellAll(stream: Stream, writer: Writer): void {
+  #writeDueFrames(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
     if (openDue !== undefined) writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
     if (stream.acceptDue) writeStreamFrame({ kind: 'accept', stream: id }, writer)
@@ -146,7 +141,7 @@ export class MessageBuilder {
     for (let stream = this.#ring.at(0); stream !== undefined; stream = this.#ring.at(0)) {
       if (!stream.gone && !this.#writeTurn(stream, draft)) return
       this.#ring.shift()
-      stream.ringed = false
+      stream.isScheduled = false
       stream.turnBytes = 0
       if (!stream.gone) this.offer(stream)
     }

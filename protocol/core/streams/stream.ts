@@ -2,12 +2,16 @@
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
-import {
-  STREAM_PENDING_BYTES_MAX,
-  STREAM_WINDOW_BYTES_MAX,
-  STREAM_WINDOW_BYTES_MIN,
-  STREAM_WINDOW_GROWTH,
-} from './limits.ts'
+import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
+import { KIB } from '../base/units.ts'
+import { LINK_WINDOW_BYTES } from '../link/limits.ts'
+
+/** The first window of a stream. Enough for a request without a round trip. */
+export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
+/** The largest window of a stream: as large as the lane's, so that one stream can use the whole lane. */
+export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
+/** The window grows eightfold: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream has its full speed after three round trips. */
+const STREAM_WINDOW_GROWTH = 8
 
 /** Bytes that each piece counts more than it has, so that a million tiny writes do not fit either. */
 const PIECE_BYTES = 64
@@ -46,7 +50,7 @@ export class Stream {
   /** Queued to send control frames. */
   urgent = false
   /** Queued to send data. */
-  ringed = false
+  isScheduled = false
   /** True if the stream has ended. Queues skip it. */
   gone = false
   /** Bytes that it may still send before the next stream continues. */

@@ -1,8 +1,18 @@
 // A message of a socket contains one frame, or a batch of them. Batches save money, because the platform charges by the message.
 
+import { unlessMalformed } from '../base/codec.ts'
 import { Reader, WireError, Writer } from '../base/bytes.ts'
 import { FRAME } from './frame-registry.ts'
-import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from './limits.ts'
+
+/**
+ * Bytes of a message: one less than 64 KiB, so that the length of a frame in a batch fits into 16 bits. A message costs the object about 50
+ * µs whatever its length, so it should not be small. It must not be so large that one member blocks the object. Above: refused as
+ * `too-large`, and dropped.
+ */
+export const MESSAGE_BYTES_MAX = 65_535
+
+/** Frames in one batch. A busy sender makes 64 small frames in 5 ms. Above: the batch is malformed. */
+export const BATCH_FRAMES_MAX = 64
 
 const LENGTH_BYTES = 2
 
@@ -22,6 +32,10 @@ export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   }
   if (frames.length === 0) throw new WireError('empty')
   return frames
+}
+
+export function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefined {
+  return unlessMalformed(() => framesOf(message))
 }
 
 /** The bytes of a frame, which need not be joined yet. */

@@ -1,119 +1,12 @@
-// The frames as types, for `encode` and `decode`. frame-registry.ts has their layouts.
+// Encodes and decodes the frames of the core. frame-registry.ts assigns their type numbers, and WIRE.md has an example of each.
 
-import type {
-  DeclineReason,
-  Lane,
-  LeftReason,
-  RefusalCode,
-  Rejection,
-  UndeliverableReason,
-} from './frame-registry.ts'
+import { nameOf, WireError } from '../base/bytes.ts'
+import * as t from '../base/codec.ts'
+import { NO_BYTES } from '../base/units.ts'
+import { PEER_ID_BYTES } from '../identity/peer-id.ts'
+import { DECLINE, FRAME, LANE, type Lane, LEFT, PAYLOAD_AT, REFUSAL, REJECTION, SESSION_BYTES, UNDELIVERABLE } from './frame-registry.ts'
 
 export type { Lane }
-
-export interface RosterMember {
-  readonly address: number
-  readonly peer: Uint8Array
-  readonly session: Uint8Array
-  readonly metadata: Uint8Array
-}
-
-export interface BatchFrame {
-  readonly kind: 'batch'
-  readonly frames: readonly Uint8Array[]
-}
-export interface RefusalFrame {
-  readonly kind: 'refusal'
-  readonly code: RefusalCode
-  readonly refusedType: number
-  readonly retryAfterMs: number
-}
-export interface JoinFrame {
-  readonly kind: 'join'
-  readonly version: number
-  readonly peer: Uint8Array
-  /** A client sends the secret of its session. The Worker puts the session in its place: see `sessionOf`. */
-  readonly session: Uint8Array
-  /** The first message of a handshake with every member, or nothing. */
-  readonly hello: Uint8Array
-  readonly metadata: Uint8Array
-}
-export interface WelcomeFrame {
-  readonly kind: 'welcome'
-  readonly version: number
-  readonly resumed: boolean
-  /** True if the members received our hello. */
-  readonly greeted: boolean
-  readonly address: number
-  readonly keepAliveMs: number
-  readonly presenceTimeoutMs: number
-  readonly peersMax: number
-  readonly tokensPerSecond: number
-  readonly tokensBurst: number
-  readonly bytesPerSecond: number
-  readonly bytesBurst: number
-  /** See ../departures.ts. */
-  readonly departures: number
-  readonly departed: Uint8Array
-}
-export interface RosterFrame {
-  readonly kind: 'roster'
-  readonly last: boolean
-  readonly members: readonly RosterMember[]
-}
-export interface JoinedFrame {
-  readonly kind: 'joined'
-  readonly member: RosterMember
-  /** Empty in large rooms. */
-  readonly hello: Uint8Array
-}
-export interface LeftFrame {
-  readonly kind: 'left'
-  readonly address: number
-  readonly reason: LeftReason
-}
-export interface MetadataFrame {
-  readonly kind: 'metadata'
-  readonly address: number
-  readonly metadata: Uint8Array
-}
-export interface SweepFrame {
-  readonly kind: 'sweep'
-}
-export interface DrainedFrame {
-  readonly kind: 'drained'
-  readonly bytes: number
-}
-export interface PassWantedFrame {
-  readonly kind: 'passWanted'
-}
-export interface PassFrame {
-  readonly kind: 'pass'
-  readonly pass: string
-}
-export interface AccessFrame {
-  readonly kind: 'access'
-  readonly session: Uint8Array
-  /** Bits of `DENIED`. */
-  readonly denied: number
-  /** `userId` and `claims` as JSON. */
-  readonly user: string
-}
-/** Frames that travel between members. */
-export interface CarriedFrame<Kind extends 'relay' | 'broadcast' | 'signal'> {
-  readonly kind: Kind
-  readonly address: number
-  readonly payload: Uint8Array
-}
-export interface AcceptedFrame {
-  readonly kind: 'accepted'
-  readonly token: number
-}
-export interface UndeliverableFrame {
-  readonly kind: 'undeliverable'
-  readonly address: number
-  readonly reason: UndeliverableReason
-}
 
 export interface LinkDataFrame {
   readonly kind: 'linkData'
@@ -122,75 +15,148 @@ export interface LinkDataFrame {
   readonly first: boolean
   readonly last: boolean
   readonly seq: number
-  /** The sender's oldest unacknowledged seq. A receiver that does not know the epoch begins there. */
+  /** The sender's oldest unacknowledged seq. A receiver that has not seen this epoch before starts there. */
   readonly base: number
   readonly fragment: Uint8Array
 }
-export interface LinkAckFrame {
-  readonly kind: 'linkAck'
-  readonly epoch: number
-  readonly lane: Lane
-  readonly next: number
-  readonly windowBytes: number
-  /** The messages before `next` that the receiver will not deliver, each by the seq of its last fragment. */
-  readonly rejected: readonly RejectedMessage[]
-}
-export interface RejectedMessage {
-  readonly seq: number
-  readonly reason: Rejection
-}
-export interface LinkDatagramFrame {
-  readonly kind: 'linkDatagram'
-  readonly data: Uint8Array
-}
-export interface LinkProbeFrame<Kind extends 'linkPing' | 'linkPong'> {
-  readonly kind: Kind
-  readonly token: number
+
+/** The flags byte of `linkData` has the lane in its two lowest bits. */
+const LANE_MASK = 3
+const FLAG_FIRST = 4
+const FLAG_LAST = 8
+
+/** Written by hand, because this frame carries all application data. */
+const linkData: t.Codec<LinkDataFrame> = {
+  write: (frame, to) => {
+    const flags = LANE[frame.lane] | (frame.first ? FLAG_FIRST : 0) | (frame.last ? FLAG_LAST : 0)
+    to.u32(frame.epoch).u8(flags).u32(frame.seq).u32(frame.base).bytes(frame.fragment)
+  },
+  read: (from) => {
+    const epoch = from.u32()
+    const flags = from.u8()
+    if (flags > (LANE_MASK | FLAG_FIRST | FLAG_LAST)) t.badValue()
+    return {
+      kind: 'linkData',
+      epoch,
+      lane: nameOf(LANE, flags & LANE_MASK) ?? t.badValue(),
+      first: (flags & FLAG_FIRST) !== 0,
+      last: (flags & FLAG_LAST) !== 0,
+      seq: from.u32(),
+      base: from.u32(),
+      fragment: from.rest(),
+    }
+  },
 }
 
-export interface DescriptionFrame<Kind extends 'offer' | 'answer'> {
-  readonly kind: Kind
-  readonly connection: number
-  readonly round: number
-  readonly sdp: string
-}
-export interface CandidatesFrame {
-  readonly kind: 'candidates'
-  readonly connection: number
-  readonly candidates: readonly string[]
-}
-export interface DeclineFrame {
-  readonly kind: 'decline'
-  readonly connection: number
-  readonly reason: DeclineReason
+const peer = t.bytes(PEER_ID_BYTES)
+const session = t.bytes(SESSION_BYTES)
+const member = t.record({ address: t.u32, peer, session, metadata: t.sized(t.rest) })
+const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
+const forwarded = { address: t.u32, payload: t.rest }
+const description = { connection: t.u32, round: t.u32, sdp: t.text }
+
+const welcome = t.record({
+  version: t.u8,
+  resumed: t.flag,
+  /** True if the other members received our hello. */
+  greeted: t.flag,
+  address: t.u32,
+  keepAliveMs: t.u32,
+  presenceTimeoutMs: t.u32,
+  peersMax: t.u32,
+  tokensPerSecond: t.u32,
+  tokensBurst: t.u32,
+  bytesPerSecond: t.u32,
+  bytesBurst: t.u32,
+  /** See ../room/departures.ts. */
+  departures: t.u32,
+  departed: t.sized(t.rest),
+})
+
+const FRAMES = t.union(
+  {
+    batch: { frames: t.list(t.sized(t.rest)) },
+    refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
+    join: {
+      version: t.u8,
+      peer,
+      /** The client sends its session secret here, and the Worker replaces it with the session (see `sessionOf`). */
+      session,
+      /** The first message of a handshake with every member. It may be empty. */
+      hello: t.sized(t.rest),
+      metadata: t.rest,
+    },
+    welcome: t.extensible(welcome),
+    roster: { last: t.flag, members: t.list(member) },
+    /** `hello` is empty in large rooms. */
+    joined: { member, hello: t.rest },
+    left: { address: t.u32, reason: t.code(LEFT) },
+    metadata: { address: t.u32, metadata: t.rest },
+    sweep: {},
+    drained: { bytes: t.u32 },
+    passWanted: {},
+    pass: { pass: t.text },
+    /** `denied` has the bits of `DENIED`, and `user` holds `userId` and `claims` as JSON. */
+    access: { session, denied: t.u8, user: t.text },
+    relay: forwarded,
+    broadcast: forwarded,
+    signal: forwarded,
+    accepted: { token: t.u32 },
+    undeliverable: { address: t.u32, reason: t.code(UNDELIVERABLE) },
+    linkData,
+    linkAck: {
+      epoch: t.u32,
+      lane: t.code(LANE),
+      next: t.u32,
+      windowBytes: t.u32,
+      /** The messages before `next` that the receiver will not deliver, each identified by the seq of its last fragment. */
+      rejected: t.list(rejectedMessage),
+    },
+    linkDatagram: { data: t.rest },
+    linkPing: { token: t.u32 },
+    linkPong: { token: t.u32 },
+    offer: description,
+    answer: description,
+    candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
+    decline: { connection: t.u32, reason: t.code(DECLINE) },
+  },
+  { numbers: FRAME },
+)
+
+export type Frame = t.Infer<typeof FRAMES>
+export type FrameOf<Kind extends Frame['kind']> = Extract<Frame, { kind: Kind }>
+export type JoinFrame = FrameOf<'join'>
+export type WelcomeFrame = FrameOf<'welcome'>
+export type AccessFrame = FrameOf<'access'>
+export type LinkFrame = FrameOf<'linkData' | 'linkAck' | 'linkDatagram' | 'linkPing' | 'linkPong'>
+export type SignalFrame = FrameOf<'offer' | 'answer' | 'candidates' | 'decline'>
+export type RosterMember = t.Infer<typeof member>
+export type RejectedMessage = t.Infer<typeof rejectedMessage>
+
+export function encode(frame: Frame): Uint8Array<ArrayBuffer> {
+  return t.encode(FRAMES, frame)
 }
 
-export type RoomFrame =
-  | JoinFrame
-  | WelcomeFrame
-  | RosterFrame
-  | JoinedFrame
-  | LeftFrame
-  | MetadataFrame
-  | SweepFrame
-  | DrainedFrame
-  | PassWantedFrame
-  | PassFrame
-  | AccessFrame
-  | CarriedFrame<'relay'>
-  | CarriedFrame<'broadcast'>
-  | CarriedFrame<'signal'>
-  | AcceptedFrame
-  | UndeliverableFrame
-export type LinkFrame =
-  | LinkDataFrame
-  | LinkAckFrame
-  | LinkDatagramFrame
-  | LinkProbeFrame<'linkPing'>
-  | LinkProbeFrame<'linkPong'>
-export type SignalFrame =
-  | DescriptionFrame<'offer'>
-  | DescriptionFrame<'answer'>
-  | CandidatesFrame
-  | DeclineFrame
-export type Frame = BatchFrame | RefusalFrame | RoomFrame | LinkFrame | SignalFrame
+/** Returns a data frame as its header and its data, so that the data is not copied. Other frames are a single piece. */
+export function encodeInPieces(frame: Frame): readonly Uint8Array[] {
+  return frame.kind === 'linkData' ? [encode({ ...frame, fragment: NO_BYTES }), frame.fragment] : [encode(frame)]
+}
+
+/** Builds a relay frame without copying the payload, by writing the header into the reserved bytes in front of it. */
+export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
+  const frame = new Uint8Array(payload.buffer, payload.byteOffset - PAYLOAD_AT, PAYLOAD_AT + payload.length)
+  const view = new DataView(frame.buffer, frame.byteOffset, PAYLOAD_AT)
+  view.setUint8(0, FRAME.relay)
+  view.setUint32(1, address)
+  return frame
+}
+
+/** Byte fields are views of the input. Throws a WireError if the frame is malformed. */
+export function decode(bytes: Uint8Array): Frame {
+  if (bytes.length === 0) throw new WireError('empty')
+  return t.decode(FRAMES, bytes)
+}
+
+export function tryDecode(bytes: Uint8Array): Frame | undefined {
+  return t.tryDecode(FRAMES, bytes)
+}

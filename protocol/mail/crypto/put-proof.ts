@@ -8,15 +8,12 @@
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope, which the
 // mailbox recognises by its id.
 
-import { checkChallenge } from '../../core/admission/challenge.ts'
+import { checkChallenge, SCOPE, type AdmissionRefusal } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
-import { SCOPE } from '../../core/admission/layout.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
-import type { AdmissionRefusal } from '../../core/admission/refusals.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { DAY_MS } from '../../core/base/units.ts'
-import { equalMacs } from '../../core/crypto/equal-macs.ts'
-import type { Hash } from '../../core/crypto/suite.ts'
+import { equalMacs, type Hash } from '../../core/crypto/suite.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal, type Proof } from '../frames.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { AccessRules, SenderKind } from '../mailbox/types.ts'

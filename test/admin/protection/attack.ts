@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openSocket } from '../../../bench/socket.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode } from '../../../protocol/core/wire/codec.ts'
+import { decode } from '../../../protocol/core/wire/frames.ts'
 import { type FloodTerms, flood } from '../../core/flood/flood.ts'
 import type { LocalEdge } from '../../support/local-edge.ts'
 import { newJoin } from '../../support/node-member.ts'

@@ -3,13 +3,9 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { difficulty, PassLoad } from '../../../protocol/core/admission/difficulty.ts'
-import {
-  CHALLENGE_LIFETIME_MS,
-  CHALLENGE_TRIES_MAX,
-  SPENT_REMEMBERED_MAX,
-} from '../../../protocol/core/admission/limits.ts'
-import { ReplayCache } from '../../../protocol/core/admission/replay-cache.ts'
+import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
+import { CHALLENGE_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
+import { CHALLENGE_TRIES_MAX, SPENT_REMEMBERED_MAX, ReplayCache } from '../../../protocol/core/admission/pass-issuer.ts'
 
 describe('difficulty', () => {
   it.each([

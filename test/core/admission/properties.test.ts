@@ -2,29 +2,14 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { audienceOf } from '../../../protocol/core/admission/audience.ts'
-import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { CHALLENGE_BYTES, SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { audienceOf, checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
+import { makeChallenge, readChallenge, CHALLENGE_BYTES, SCOPE, ADMISSION_REFUSALS } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { checkPass, PASS_LETTERS } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { ADMISSION_REFUSALS } from '../../../protocol/core/admission/refusals.ts'
 import { random } from '../crypto/suites.ts'
-import {
-  counting,
-  decide,
-  deskWith,
-  hash,
-  keysOf,
-  NETWORK,
-  NOW_MS,
-  ORIGIN,
-  proofOfWorkOf,
-  requestOf,
-  signatures,
-} from './edge.ts'
+import { counting, decide, deskWith, hash, keysOf, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, requestOf, signatures } from './edge.ts'
 
 const keys = await keysOf(1)
 const key = await signatures.signingKey(counting(32))
@@ -55,8 +40,8 @@ it('pass request: random bytes after a valid challenge are refused', async () =>
 it('pass: random text is refused with a known reason', async () => {
   const letters = fc.string({
     unit: fc.constantFrom(...'ABCxyz019-_'),
-    minLength: PASS_LETTERS,
-    maxLength: PASS_LETTERS,
+    minLength: PASS_LENGTH,
+    maxLength: PASS_LENGTH,
   })
   await fc.assert(
     fc.asyncProperty(fc.oneof(fc.string(), letters), async (text) => {

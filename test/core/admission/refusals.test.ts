@@ -1,13 +1,10 @@
 // Each refusal of admission, and the reason that it gives.
 
 import { describe, expect, it } from 'vitest'
-import { audienceOf } from '../../../protocol/core/admission/audience.ts'
-import { checkChallenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { audienceOf, CAPABILITY, checkPass, mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
+import { checkChallenge, makeChallenge, readChallenge, type AdmissionRefusal, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
-import { SCOPE } from '../../../protocol/core/admission/layout.ts'
-import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/limits.ts'
-import { CAPABILITY, checkPass, mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
-import type { AdmissionRefusal } from '../../../protocol/core/admission/refusals.ts'
+import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { random } from '../crypto/suites.ts'
 import {

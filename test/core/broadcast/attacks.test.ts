@@ -6,15 +6,10 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/layout.ts'
-import {
-  BROADCAST_ANSWER_AGAIN_MS,
-  BROADCAST_STEPS_MAX,
-  BROADCAST_STEPS_MIN,
-  SEALED_HEADER_BYTES,
-} from '../../../protocol/core/group-encryption/limits.ts'
-import { ReceiverChain } from '../../../protocol/core/group-encryption/receiver-chain.ts'
-import { SenderChain } from '../../../protocol/core/group-encryption/sender-chain.ts'
+import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/frames.ts'
+import { BROADCAST_ANSWER_AGAIN_MS } from '../../../protocol/core/group-encryption/sender.ts'
+import { BROADCAST_STEPS_MAX, BROADCAST_STEPS_MIN, ReceiverChain, SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import { SEALED_HEADER_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import {

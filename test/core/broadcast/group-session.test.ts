@@ -5,16 +5,12 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
 import { roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
-import { SERVICE } from '../../../protocol/core/group-encryption/layout.ts'
-import {
-  BROADCAST_BYTES_MAX,
-  BROADCAST_GENERATION_MAX,
-  BROADCAST_GENERATION_MS,
-  BROADCAST_GENERATIONS_KEPT,
-  BROADCAST_REPLACED_MS,
-} from '../../../protocol/core/group-encryption/limits.ts'
+import { SERVICE } from '../../../protocol/core/group-encryption/frames.ts'
+import { BROADCAST_BYTES_MAX } from '../../../protocol/core/group-encryption/limits.ts'
+import { BROADCAST_GENERATION_MAX, BROADCAST_GENERATION_MS } from '../../../protocol/core/group-encryption/sender.ts'
+import { BROADCAST_GENERATIONS_MAX, BROADCAST_REPLACED_MS } from '../../../protocol/core/group-encryption/receiver.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
-import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/limits.ts'
+import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { carry, carryFrames, carryService, company, joins, leaves, Member } from './members.ts'
 
@@ -243,14 +239,14 @@ describe('key generations', () => {
     expect([carol.said, carol.drops]).toEqual([['1', '2'], ['key-erased']])
   })
 
-  it('key generations: a receiver keeps at most BROADCAST_GENERATIONS_KEPT', async () => {
-    const members = (await company(suite, 6 + BROADCAST_GENERATIONS_KEPT)) as Six
+  it('key generations: a receiver keeps at most BROADCAST_GENERATIONS_MAX', async () => {
+    const members = (await company(suite, 6 + BROADCAST_GENERATIONS_MAX)) as Six
     const [alice, bob] = members
-    for (let i = 0; i <= BROADCAST_GENERATIONS_KEPT; i++) {
+    for (let i = 0; i <= BROADCAST_GENERATIONS_MAX; i++) {
       await alice.says(`${i}`)
       await leaves(members[5 + i] as Member, members)
     }
-    expect(new Set(alice.frames.map(idOfFrame)).size).toBe(BROADCAST_GENERATIONS_KEPT + 1)
+    expect(new Set(alice.frames.map(idOfFrame)).size).toBe(BROADCAST_GENERATIONS_MAX + 1)
     await carry(alice, [bob])
     expect([bob.said, bob.drops]).toEqual([['1', '2', '3', '4', '5', '6', '7', '8'], ['key-erased']])
   })

@@ -4,9 +4,8 @@
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { BroadcastDrop } from '../../../protocol/core/group-encryption/drops.ts'
+import type { BroadcastDrop, BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
 import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'
-import type { BroadcastEffect } from '../../../protocol/core/group-encryption/types.ts'
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
 
@@ -56,11 +55,11 @@ export class Member {
   }
 
   async hears(from: string, frame: Uint8Array): Promise<void> {
-    await this.#perform(this.sealed.heardRoom(from, frame, this.nowMs))
+    await this.#perform(this.sealed.receiveFrame(from, frame, this.nowMs))
   }
 
   async reads(from: string, service: Uint8Array): Promise<void> {
-    await this.#perform(this.sealed.heardService(from, service, this.nowMs))
+    await this.#perform(this.sealed.receiveService(from, service, this.nowMs))
   }
 
   async waits(ms: number): Promise<void> {

@@ -2,9 +2,8 @@
 
 import { createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { keptHmacKeys } from '../../../protocol/core/crypto/hmac-keys.ts'
+import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 
 const MESSAGE = new TextEncoder().encode('message')
 const KEYS = [new Uint8Array(), ...[1, 2, 3].map((fill) => new Uint8Array(32).fill(fill))]
@@ -36,14 +35,14 @@ it.each([
   ['imports each key once when all are kept', KEYS.length, KEYS.length],
 ])('HMAC key cache: %s', async (_, kept, imports) => {
   const { count, subtle } = counted()
-  const hash = nativeHash(subtle, kept === 0 ? undefined : keptHmacKeys(subtle, kept))
+  const hash = nativeHash(subtle, kept === 0 ? undefined : cachedHmacKeys(subtle, kept))
   for (let turn = 0; turn < 3; turn++) await macsAreRight(hash)
   expect(count.imports).toBe(imports)
 })
 
 it('HMAC key cache: a key whose bytes have changed is another key', async () => {
   const { subtle } = counted()
-  const hash = nativeHash(subtle, keptHmacKeys(subtle, 4))
+  const hash = nativeHash(subtle, cachedHmacKeys(subtle, 4))
   const key = new Uint8Array(32).fill(7)
   const before = await hash.hmac(key, MESSAGE)
   key.fill(8)

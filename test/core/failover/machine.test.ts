@@ -2,13 +2,8 @@
 // are used again.
 
 import { describe, expect, it } from 'vitest'
-import {
-  EDGE_PAUSE_MAX_MS,
-  EDGE_RETURN_MS,
-  EDGE_RETURN_SPREAD_MS,
-  EDGE_STEADY_MS,
-} from '../../../protocol/core/failover/limits.ts'
-import { FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
+import { EDGE_PAUSE_MAX_MS, EDGE_RETURN_SPREAD_MS, EDGE_STEADY_MS, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
+import { EDGE_RETURN_MS } from '../../../protocol/core/failover/limits.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
 /** Edges that are reachable or not. The virtual time jumps from one timer to the next. */

@@ -2,13 +2,7 @@
 // it.
 
 import { describe, expect, it } from 'vitest'
-import {
-  EDGE_DOUBT_MS,
-  EDGE_FAILURES_MAX,
-  EDGE_PAUSE_MIN_MS,
-  EDGE_STEADY_MS,
-} from '../../../protocol/core/failover/limits.ts'
-import { type FailoverInput, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
+import { EDGE_DOUBT_MS, EDGE_FAILURES_MAX, EDGE_PAUSE_MIN_MS, EDGE_STEADY_MS, type FailoverInput, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
 
 /** Several edges, of which the first is in use. The clock moves only when a test moves it. */
 class Alone {

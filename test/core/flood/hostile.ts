@@ -7,7 +7,7 @@ import { connect, type Socket as TcpSocket } from 'node:net'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode, encode } from '../../../protocol/core/wire/codec.ts'
+import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { newJoin } from '../../support/node-member.ts'
 import { offerOf } from '../../support/passes.ts'
 

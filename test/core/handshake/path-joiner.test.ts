@@ -4,8 +4,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { type Binding, encodeBinding } from '../../../protocol/core/session/handshake/channel-binding.ts'
-import { expand } from '../../../protocol/core/session/handshake/key-schedule.ts'
-import { PATH_JOIN } from '../../../protocol/core/session/handshake/labels.ts'
+import { expand, PATH_JOIN } from '../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   coveredJoining,
   type Join,

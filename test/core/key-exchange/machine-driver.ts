@@ -1,15 +1,10 @@
 // Runs a key exchange machine alone. The test sets the results of its tasks. Effects become lines
 // of words.
 
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../protocol/core/session/handshake/layout.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
-import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
-import type {
-  KeyExchangeEffect,
-  KeyExchangeInput,
-  TaskResult,
-} from '../../../protocol/core/session/key-exchange/types.ts'
+import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput, type TaskResult } from '../../../protocol/core/session/key-exchange/machine.ts'
 
 export class Script {
   readonly machine: KeyExchangeMachine

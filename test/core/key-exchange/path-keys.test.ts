@@ -2,7 +2,7 @@
 // runs alone, and the tests set the results of its tasks.
 
 import { describe, expect, it } from 'vitest'
-import { SESSION_LIFE_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
+import { SESSION_LIFE_MS } from '../../../protocol/core/session/key-exchange/machine.ts'
 import { Script } from './machine-driver.ts'
 
 describe('further paths', () => {

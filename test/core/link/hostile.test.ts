@@ -13,8 +13,7 @@ import {
 import { type LinkEffect, LinkMachine } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { ReceivingLane } from '../../../protocol/core/link/receiver.ts'
-import { encode } from '../../../protocol/core/wire/codec.ts'
-import type { LinkAckFrame, LinkDataFrame, LinkFrame } from '../../../protocol/core/wire/frames.ts'
+import { encode, type FrameOf, type LinkDataFrame, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { frameLike } from '../wire/arbitrary.ts'
 import { START_MS } from './simulation.ts'
 
@@ -29,7 +28,7 @@ const DATA: LinkDataFrame = {
   fragment: new Uint8Array(),
 }
 const newLane = () => new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 }, false)
-const ACK: LinkAckFrame = {
+const ACK: FrameOf<'linkAck'> = {
   kind: 'linkAck',
   epoch: 1,
   lane: 'control',

@@ -1,13 +1,8 @@
 // The path that a link uses for its messages, and what happens when it breaks.
 
 import { describe, expect, it } from 'vitest'
-import {
-  PATH_PING_MS,
-  PATH_PROVING_MS,
-  PATH_SILENCE_MIN_MS,
-  PATH_SILENCE_MS,
-  STREAMS_SILENCE_MS,
-} from '../../../protocol/core/link/limits.ts'
+import { PATH_PING_MS, PATH_PROVING_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-health.ts'
+import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from '../../../protocol/core/link/limits.ts'
 import { FAIR, World } from './simulation.ts'
 
 function bothPaths(): World {
@@ -68,7 +63,7 @@ describe('direct path', () => {
     world.passes = () => true
     world.after(PATH_SILENCE_MS + 100)
     expect(world.a.machine.path).toBe('webrtc')
-    expect(world.a.direct).toEqual(['directHeard'])
+    expect(world.a.direct).toEqual(['directResponsive'])
   })
 
   it('direct path: is left when it goes silent, loses nothing, and is used again when it works', () => {
@@ -77,11 +72,11 @@ describe('direct path', () => {
     world.sends(world.a, 'into the void')
     world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
     expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([['into the void', 'relay']])
-    expect(world.a.direct).toEqual(['directHeard', 'directSilent'])
+    expect(world.a.direct).toEqual(['directResponsive', 'directSilent'])
     world.passes = () => true
     world.after(PATH_SILENCE_MIN_MS + PATH_PROVING_MS + 200)
     expect(world.a.machine.path).toBe('webrtc')
-    expect(world.a.direct).toEqual(['directHeard', 'directSilent', 'directHeard'])
+    expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
   it('direct path: is left within a second when it breaks under load, and loses nothing', () => {
@@ -150,7 +145,7 @@ describe('direct path', () => {
     expect(world.a.machine.path).toBe('webrtc')
     world.passes = () => true
     world.after(PATH_SILENCE_MS + 200)
-    expect(world.a.direct).toEqual(['directHeard', 'directSilent', 'directHeard'])
+    expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
   it('datagram: is sent once over one path, or not at all', () => {

@@ -4,7 +4,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { FAIR, type Side, seeded, World } from './simulation.ts'

@@ -2,14 +2,13 @@
 // simulation checks all effects. Time is a number that jumps to the next event.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { decode, encode } from '../../../protocol/core/wire/codec.ts'
-import type { Lane, LinkFrame } from '../../../protocol/core/wire/frames.ts'
+import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 
 export const START_MS = 1_700_000_000_000
 /** More wakes than this at the same time count as an endless loop. */
@@ -210,7 +209,7 @@ export class World {
         side.pathsTaken.push(effect.path)
         return
       case 'directSilent':
-      case 'directHeard':
+      case 'directResponsive':
         side.direct.push(effect.kind)
         return
       case 'drop':

@@ -1,8 +1,7 @@
 // A peer that sends offers endlessly. It must not use up the connections of the browser.
 
 import { expect, it } from 'vitest'
-import { OFFERS_BURST, OFFERS_PER_SECOND } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import { OFFERS_BURST, OFFERS_PER_SECOND, NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 
 it.each([true, false])('flood of offers: only a few are accepted at a time (polite: %s)', (polite) => {
   const machine = new NegotiationMachine({ polite, declineReason: () => undefined, random: () => 0.5 })

@@ -1,12 +1,9 @@
 // Two real link machines choose between a WebRTC path and the relay.
 
 import { describe, expect, it } from 'vitest'
-import type { PathName } from '../../../protocol/core/base/path.ts'
-import {
-  CLOUDFLARE_TURN_CENTS,
-  COMPARE_EVERY_MS,
-  RELAY_CENTS,
-} from '../../../protocol/core/webrtc/paths/limits.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
+import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { COMPARE_EVERY_MS } from '../../../protocol/core/webrtc/paths/path-choice.ts'
 import { FAIR, seeded, World } from '../link/simulation.ts'
 
 function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {
@@ -85,7 +82,7 @@ describe('path choice', () => {
     chat(world, 4_000)
     world.after(1_000)
     expect(world.a.pathsTaken).toEqual(['relay', 'webrtc', 'relay', 'webrtc'])
-    expect(world.a.direct).toEqual(['directHeard'])
+    expect(world.a.direct).toEqual(['directResponsive'])
     expect(world.b.texts('control')).toHaveLength(80)
   })
 

@@ -5,7 +5,7 @@ import type { Edges } from '../../../client/core/edge/edges.ts'
 import { type ConnectableLink, DirectConnections } from '../../../client/core/webrtc/direct-connections.ts'
 import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import { decodeProfile, encodeProfile } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { encode, tryDecode } from '../../../protocol/core/wire/codec.ts'
+import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 
 function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }

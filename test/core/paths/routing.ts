@@ -1,10 +1,10 @@
 // Simulates the choice of a path and of a TURN server for many new links, with the client's own decision code and with baselines.
 
-import type { PathName } from '../../../protocol/core/base/path.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { PathChoice } from '../../../protocol/core/webrtc/paths/path-choice.ts'
-import { fastestServer, serversToTime } from '../../../protocol/core/webrtc/paths/turn-choice.ts'
+import { fastestServer, serversToTime } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { measuredLatency, seededLatency } from '../../sim/latency.ts'
 import { Random } from '../../sim/random.ts'
 import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'

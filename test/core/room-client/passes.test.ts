@@ -2,7 +2,7 @@
 // and the next one before it expires.
 
 import { describe, expect, it } from 'vitest'
-import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../protocol/core/admission/limits.ts'
+import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../reconnecting-socket/fake-edge.ts'
 import { member, Scene } from './fake-room.ts'

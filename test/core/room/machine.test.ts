@@ -12,7 +12,7 @@ import {
   ROOM_PEERS_MAX,
 } from '../../../protocol/core/room/server/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { encode } from '../../../protocol/core/wire/codec.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import { REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
 

@@ -3,9 +3,8 @@
 
 import fc from 'fast-check'
 import { UNREAD_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
-import { encode } from '../../../protocol/core/wire/codec.ts'
-import type { Frame } from '../../../protocol/core/wire/frames.ts'
-import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/limits.ts'
+import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
+import { BATCH_FRAMES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { frameLike } from '../wire/arbitrary.ts'
 import { Person, type Room } from './members.ts'
 

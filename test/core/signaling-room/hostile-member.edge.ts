@@ -1,7 +1,7 @@
 // A hostile room member that sends random and corrupted frames.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { encode } from '../../../protocol/core/wire/codec.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Frame } from '../../../protocol/core/wire/frames.ts'
 import type { Random } from '../../sim/random.ts'

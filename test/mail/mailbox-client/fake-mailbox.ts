@@ -3,7 +3,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode } from '../../../protocol/core/wire/codec.ts'
+import { decode } from '../../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   CURSOR_BYTES,

@@ -3,15 +3,14 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { keptHmacKeys } from '../../../protocol/core/crypto/hmac-keys.ts'
+import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Env } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 
 const TAG_BYTES = 12
 const subtle = crypto.subtle as unknown as Subtle
-const hash = nativeHash(subtle, keptHmacKeys(subtle, 1))
+const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
 
 /** Returns the address to rate limit, or undefined for local requests, such as those in development and tests. */
 export function limitedAddress(request: Request, env: Env): string | undefined {

@@ -2,7 +2,7 @@
 // protocol/core/admission/pass-request.ts), so any other length is refused before parsing.
 
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
-import type { AdmissionRefusal } from '../../../protocol/core/admission/refusals.ts'
+import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import { issuePass } from '../admission.ts'
 import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'

@@ -2,6 +2,8 @@
 //
 // 00-<32 hex: trace>-<16 hex: span of the caller>-<2 hex: flags; the last bit means sampled>
 
+import { toHex } from '../../base/encoding.ts'
+
 export interface TraceContext {
   readonly traceId: string
   readonly spanId: string
@@ -27,9 +29,5 @@ export function formatTraceparent({ traceId, spanId, sampled }: TraceContext): s
   return `00-${traceId}-${spanId}-${sampled ? '01' : '00'}`
 }
 
-export const newTraceId = (random: (length: number) => Uint8Array) => hexOf(random(16))
-export const newSpanId = (random: (length: number) => Uint8Array) => hexOf(random(8))
-
-function hexOf(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
-}
+export const newTraceId = (random: (length: number) => Uint8Array) => toHex(random(16))
+export const newSpanId = (random: (length: number) => Uint8Array) => toHex(random(8))

@@ -7,9 +7,9 @@
 import { equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
-import { IDENTITY_BACKUP_LABEL } from './labels.ts'
+import { IDENTITY_BACKUP_LABEL } from '../../crypto/contexts.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
-import { ROOT_SEED_BYTES } from './root.ts'
+import { ROOT_SEED_BYTES } from '../keys.ts'
 
 const PREFIX = 'waypost-backup-'
 const VERSION_1 = `${PREFIX}1-`
@@ -20,18 +20,18 @@ const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 export type BackupProblem = 'damaged' | 'newer' | 'wrong-passphrase'
 
 export async function makeBackup(
-  keeping: StorageCrypto,
+  storageCrypto: StorageCrypto,
   root: Uint8Array,
   passphrase: string,
 ): Promise<string> {
   checkSize(root, ROOT_SEED_BYTES)
-  const box = await lockBox(keeping, passphrase, IDENTITY_BACKUP_LABEL, root)
-  return VERSION_1 + toBase64url(concat([box, await checkOf(keeping.suite.hash, box)]))
+  const box = await lockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, root)
+  return VERSION_1 + toBase64url(concat([box, await checkOf(storageCrypto.suite.hash, box)]))
 }
 
 /** Returns the root seed, or the problem. Ignores white space, because mail programs wrap lines. */
 export async function openBackup(
-  keeping: StorageCrypto,
+  storageCrypto: StorageCrypto,
   text: string,
   passphrase: string,
 ): Promise<Uint8Array | BackupProblem> {
@@ -40,8 +40,8 @@ export async function openBackup(
   const bytes = fromBase64url(plain.slice(VERSION_1.length))
   if (bytes?.length !== BOX_BYTES + CHECK_BYTES) return 'damaged'
   const box = bytes.subarray(0, BOX_BYTES)
-  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(keeping.suite.hash, box))) return 'damaged'
-  return (await unlockBox(keeping, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
+  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box))) return 'damaged'
+  return (await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
 }
 
 async function checkOf(hash: Hash, box: Uint8Array): Promise<Uint8Array> {

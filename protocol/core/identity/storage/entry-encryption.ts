@@ -8,10 +8,11 @@
 // An entry that is moved to another place does not open. An old entry put back in its own place does: nothing on the
 // device can tell. IVs are random. One key may encrypt 2^32 entries, which is ten a second for thirteen years.
 
+import * as t from '../../base/codec.ts'
 import { Reader, utf8, Writer } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { concat, SIZES } from '../../crypto/suite.ts'
-import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from './labels.ts'
+import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
@@ -80,13 +81,14 @@ export async function entryEncryption(
   }
 }
 
+const ENTRY = t.record({ key: t.sized(t.text), value: t.rest })
+
 /** Copies both, so the caller may change its value afterwards. */
 export function encodeEntry(key: string, value: Uint8Array): Uint8Array {
-  const name = utf8(key)
-  return new Writer(2 + name.length + value.length).u16(name.length).bytes(name).bytes(value).done()
+  return t.encode(ENTRY, { key, value })
 }
 
 export function decodeEntry(entry: Uint8Array): readonly [key: string, value: Uint8Array] {
-  const reader = new Reader(entry)
-  return [reader.text(reader.u16()), reader.rest()]
+  const { key, value } = t.decode(ENTRY, entry)
+  return [key, value]
 }

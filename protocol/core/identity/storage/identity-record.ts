@@ -11,9 +11,9 @@
 import { utf8 } from '../../base/bytes.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { concat, SIZES } from '../../crypto/suite.ts'
-import { KEPT_IDENTITY_LABEL } from './labels.ts'
+import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
-import { ROOT_SEED_BYTES } from './root.ts'
+import { ROOT_SEED_BYTES } from '../keys.ts'
 
 export interface Secrets {
   readonly root: Uint8Array
@@ -41,17 +41,17 @@ export function sealedBytes(locked: boolean): number {
 
 /** Needs a passphrase if `about.locked` is true. */
 export async function sealSecrets(
-  keeping: StorageCrypto,
+  storageCrypto: StorageCrypto,
   deviceKey: SubtleKey,
-  about: IdentityMetadata,
+  metadata: IdentityMetadata,
   secrets: Secrets,
   passphrase: string | undefined,
 ): Promise<Uint8Array> {
-  const bound = boundTo(about)
+  const bound = boundTo(metadata)
   const plain = concat([secrets.root, secrets.store])
-  const inner = passphrase === undefined ? plain : await lockBox(keeping, passphrase, bound, plain)
-  const iv = keeping.suite.random(SIZES.nonce)
-  const sealed = await keeping.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
+  const inner = passphrase === undefined ? plain : await lockBox(storageCrypto, passphrase, bound, plain)
+  const iv = storageCrypto.suite.random(SIZES.nonce)
+  const sealed = await storageCrypto.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
   inner.fill(0)
   plain.fill(0)
   return concat([iv, new Uint8Array(sealed)])
@@ -60,24 +60,24 @@ export async function sealSecrets(
 export type OpenProblem = 'damaged' | 'locked' | 'wrong-passphrase'
 
 export async function openSecrets(
-  keeping: StorageCrypto,
+  storageCrypto: StorageCrypto,
   deviceKey: SubtleKey,
-  about: IdentityMetadata,
+  metadata: IdentityMetadata,
   sealed: Uint8Array,
   passphrase: string | undefined,
 ): Promise<Secrets | OpenProblem> {
-  if (sealed.length !== sealedBytes(about.locked)) return 'damaged'
-  const bound = boundTo(about)
+  if (sealed.length !== sealedBytes(metadata.locked)) return 'damaged'
+  const bound = boundTo(metadata)
   const how = gcm(sealed.subarray(0, SIZES.nonce), bound)
-  const inner = await keeping.subtle.decrypt(how, deviceKey, sealed.subarray(SIZES.nonce)).then(
+  const inner = await storageCrypto.subtle.decrypt(how, deviceKey, sealed.subarray(SIZES.nonce)).then(
     (bytes) => new Uint8Array(bytes),
     () => undefined,
   )
   if (inner === undefined) return 'damaged'
-  if (about.locked && passphrase === undefined) return 'locked'
+  if (metadata.locked && passphrase === undefined) return 'locked'
   // The identity has no lock. The caller should know that.
-  if (!about.locked && passphrase !== undefined) return 'wrong-passphrase'
-  const plain = passphrase === undefined ? inner : await unlockBox(keeping, passphrase, bound, inner)
+  if (!metadata.locked && passphrase !== undefined) return 'wrong-passphrase'
+  const plain = passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
   if (plain === undefined) return 'wrong-passphrase'
   const secrets = { root: plain.slice(0, ROOT_SEED_BYTES), store: plain.slice(ROOT_SEED_BYTES) }
   inner.fill(0)
@@ -86,7 +86,7 @@ export async function openSecrets(
 }
 
 function boundTo({ name, id, locked }: IdentityMetadata): Uint8Array {
-  return concat([KEPT_IDENTITY_LABEL, Uint8Array.of(0, locked ? 1 : 0), id, utf8(name)])
+  return concat([PERSISTENT_IDENTITY_LABEL, Uint8Array.of(0, locked ? 1 : 0), id, utf8(name)])
 }
 
 function gcm(iv: Uint8Array, additionalData: Uint8Array) {

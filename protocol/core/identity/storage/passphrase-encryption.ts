@@ -7,7 +7,16 @@ import { Reader, Writer } from '../../base/bytes.ts'
 import { passphraseKey } from '../../crypto/passphrase-key.ts'
 import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
-import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX } from './limits.ts'
+
+/**
+ * Rounds of PBKDF2-HMAC-SHA-256 for a passphrase, as OWASP recommends (2023 to 2026). They take 0.2 s on a desktop, and 1 s on a slow
+ * phone. Short passphrases can still be guessed.
+ */
+export const PASSPHRASE_ROUNDS = 600_000
+/**
+ * The most rounds that a backup can ask for. They take a few seconds. Above: it does not open, so that a forged backup cannot block a page.
+ */
+export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
 export interface StorageCrypto {
   readonly subtle: Subtle
@@ -24,13 +33,13 @@ const NONCE = new Uint8Array(SIZES.nonce)
 export async function lockBox(
   { subtle, suite }: StorageCrypto,
   passphrase: string,
-  about: Uint8Array,
+  associatedData: Uint8Array,
   secret: Uint8Array,
   rounds = PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
-  const sealed = await key.seal(NONCE, about, secret)
+  const sealed = await key.seal(NONCE, associatedData, secret)
   return new Writer(LOCKED_OVERHEAD_BYTES + secret.length).u32(rounds).bytes(salt).bytes(sealed).done()
 }
 
@@ -38,7 +47,7 @@ export async function lockBox(
 export async function unlockBox(
   { subtle, suite }: StorageCrypto,
   passphrase: string,
-  about: Uint8Array,
+  associatedData: Uint8Array,
   box: Uint8Array,
 ): Promise<Uint8Array | undefined> {
   if (box.length < LOCKED_OVERHEAD_BYTES) return undefined
@@ -47,5 +56,5 @@ export async function unlockBox(
   const salt = reader.bytes(SALT_BYTES)
   if (rounds < 1 || rounds > PASSPHRASE_ROUNDS_MAX) return undefined
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
-  return key.open(NONCE, about, reader.rest())
+  return key.open(NONCE, associatedData, reader.rest())
 }

@@ -4,8 +4,6 @@
 export const JOIN_WITHIN_MS = 30_000
 /** The longest timeout that `join` and `connect` accept. Above: RangeError. */
 export const TIMEOUT_MAX_MS = 600_000
-/** The longest wait that a refusal can ask for. */
-export const RETRY_AFTER_MAX_MS = 60_000
 
 // ---- room passwords -------------------------------------------------------------------------------
 

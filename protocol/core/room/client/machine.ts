@@ -6,21 +6,91 @@
 // 2. Nothing is sent on a socket before its welcome and whole roster came.
 // 3. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the machine cannot spin.
 
+import { tryFramesOf } from '../../wire/batch.ts'
 import { equalBytes, WireError } from '../../base/bytes.ts'
-import type { Machine } from '../../base/machine-interface.ts'
+import type { Machine, Random } from '../../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
-import { ReconnectingSocket, type SocketState } from '../../reconnecting-socket/reconnecting-socket.ts'
+import { ReconnectingSocket, type SocketState, type SocketEffect, type SocketEnd, type SocketInput } from '../../reconnecting-socket/reconnecting-socket.ts'
 import { framesOf } from '../../wire/batch.ts'
-import { encode, relayInPlace, tryDecode } from '../../wire/codec.ts'
+import { encode, relayInPlace, tryDecode, type Frame, type JoinFrame, type FrameOf, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
 import { CLOSE_CODE_BASE, REFUSAL, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import type { Frame, JoinFrame, LeftFrame, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
 import { knowsAllDeparted } from '../departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
-import { RETRY_AFTER_MAX_MS } from './limits.ts'
-import { Roster, type RosterChange } from './roster.ts'
+import { Roster, type RosterChange, type KnownMember } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
-import type { EndReason, RoomClientConfig, RoomClientEffect, RoomClientInput } from './types.ts'
+import type { DropReason } from '../../base/drops.ts'
+
+/** The longest wait that a refusal can ask for. */
+const RETRY_AFTER_MAX_MS = 60_000
+
+export interface RoomClientConfig {
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+  /** Proves our session to the edge. Members see only the session. */
+  readonly sessionSecret: Uint8Array
+  readonly metadata: Uint8Array
+  readonly random: Random
+  /** The machine gives up if the first join takes longer. After it, the machine never gives up. */
+  readonly firstJoinWithinMs: number
+  /** True: a member that loses its socket departs at once, without a grace period. For features that only look for peers in a room. */
+  readonly dropsLostMembers?: boolean
+}
+
+export type RoomClientInput =
+  | SocketInput
+  | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
+  /** Relays bytes to a member. The machine keeps them, and writes over the `PAYLOAD_AT` bytes before them in their buffer. */
+  | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
+  | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
+  /** The room confirms a broadcast with its token, unless that is 0. */
+  | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
+  | { readonly kind: 'describe'; readonly metadata: Uint8Array }
+  /** Our direct link to the member is alive, or no longer is. */
+  | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
+  /** The member has told us over its link that it left. This counts only while the edge does not show it. */
+  | { readonly kind: 'forget'; readonly connectionId: string }
+  /** The page is being closed or put into the back/forward cache. We leave, and join again if it ever runs again. */
+  | { readonly kind: 'pageHidden' }
+  /** The end of a microtask. Frames that were collected can be sent. */
+  | { readonly kind: 'endOfTurn' }
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'leave' }
+
+export type RoomClientEffect =
+  | SocketEffect
+  | { readonly kind: 'passRenewed'; readonly pass: string }
+  | { readonly kind: 'openSocket'; readonly socket: number; readonly join: JoinFrame; readonly pass: string }
+  | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
+  /** The client is in the room and knows its members. `again`: it reconnected. `greeted`: the members received the hello of our join. */
+  | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
+  | Exclude<RosterChange, { kind: 'arrived' }>
+  /** `hello`: the first message of the newcomer's handshake, in small rooms. */
+  | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
+  | {
+      readonly kind: 'heard'
+      readonly as: 'relay' | 'signal' | 'broadcast'
+      readonly from: KnownMember
+      readonly payload: Uint8Array
+    }
+  | BroadcastReport
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+  /** The edge blocks this peer for this time. 0: until an administrator ends it. `ended` follows. */
+  | { readonly kind: 'blocked'; readonly retryAfterMs: number }
+  /** The client left, or cannot join. This is the last effect. */
+  | { readonly kind: 'ended'; readonly reason: EndReason }
+
+/** What the room says about broadcasts. */
+export type BroadcastReport =
+  | { readonly kind: 'accepted'; readonly token: number }
+  /** The member reads too slowly, so the room may not have sent it our frames. */
+  | { readonly kind: 'skipped'; readonly member: string }
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  | { readonly kind: 'throttled' }
+  /** A visitor may have come and gone while we were cut off. We will never get what it sent. */
+  | { readonly kind: 'missedVisitor' }
+
+export type EndReason = 'left' | SocketEnd
 
 /**
  * What we send this soon after a message from the room is usually an acknowledgement, which gets no answer. The socket has just proved to
@@ -40,8 +110,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #hasConnected = false
   #hasJoined = false
   /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
-  #awayUntilMs = Number.NEGATIVE_INFINITY
-  #heardAtMs = Number.NEGATIVE_INFINITY
+  #offlineUntilMs = Number.NEGATIVE_INFINITY
+  #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The room's count of departures, up to the last one that we saw. */
   #departures: number | undefined
   #unreported = 0
@@ -143,7 +213,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #interrupted(nowMs: number): void {
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
-    if (this.#hasJoined) this.#awayUntilMs = Number.POSITIVE_INFINITY
+    if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
     // The others may have seen us join on a socket whose welcome never came. No room's count is near 0, so this reports a visitor.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
@@ -175,14 +245,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
     if (!this.#socket.hears(socket)) return
-    this.#heardAtMs = nowMs
-    let frames: readonly Uint8Array[]
-    try {
-      frames = framesOf(bytes)
-    } catch (error) {
-      if (!(error instanceof WireError)) throw error
-      return this.#emit({ kind: 'drop', reason: 'malformed' })
-    }
+    this.#receivedAtMs = nowMs
+    const frames = tryFramesOf(bytes)
+    if (frames === undefined) return this.#emit({ kind: 'drop', reason: 'malformed' })
     for (const each of frames) {
       if (this.state === 'ended') return
       this.#unreported += each.length
@@ -249,7 +314,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (socket !== undefined) this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
   }
 
-  #left({ address, reason }: LeftFrame, nowMs: number): readonly RosterChange[] {
+  #left({ address, reason }: FrameOf<'left'>, nowMs: number): readonly RosterChange[] {
     if (reason === 'closed') return this.roster.leave(address, 'left')
     if (reason === 'revoked') return this.roster.leave(address, 'revoked')
     if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
@@ -272,7 +337,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (this.state !== 'connecting' || this.#lastWelcome === undefined) return
     this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
     this.roster.rosterComplete(nowMs)
-    if (this.#hasJoined) this.#awayUntilMs = nowMs + RECONNECT_GRACE_MS
+    if (this.#hasJoined) this.#offlineUntilMs = nowMs + RECONNECT_GRACE_MS
     this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
     this.#hasJoined = true
     const known = [this.#config, ...this.roster.members()]
@@ -289,7 +354,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #memberSeen(member: RosterMember, nowMs: number, hello?: Uint8Array): void {
     if (equalBytes(member.session, this.#config.session)) return
     for (const change of this.roster.see(member)) {
-      if (change.kind === 'arrived') change.member.cameWhileAway = nowMs < this.#awayUntilMs
+      if (change.kind === 'arrived') change.member.joinedWhileOffline = nowMs < this.#offlineUntilMs
       this.#emit(change.kind === 'arrived' && hello?.length ? { ...change, hello } : change)
     }
   }
@@ -321,7 +386,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
     for (const message of this.outgoing.take(this.roster.present + 1, nowMs)) {
       this.#emit({ kind: 'sendMessage', socket, message })
-      if (nowMs - this.#heardAtMs > REPLY_MS) this.#socket.sent(nowMs)
+      if (nowMs - this.#receivedAtMs > REPLY_MS) this.#socket.sent(nowMs)
     }
   }
 

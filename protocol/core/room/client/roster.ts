@@ -9,6 +9,7 @@
 // A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
 // `absent` member, because a member without a socket cannot renew its access.
 
+import { NEVER } from '../../base/units.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { WaypostError } from '../../base/errors.ts'
@@ -38,7 +39,7 @@ export interface KnownMember {
   /** True while our direct link to the member is alive. */
   isLinked: boolean
   /** True if the member may have joined while we were cut off. */
-  cameWhileAway?: boolean
+  joinedWhileOffline?: boolean
 }
 
 /** `left`: the member or we left on purpose. `timeout`: it did not come back. `revoked`: it or we lost access. */
@@ -58,7 +59,6 @@ export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): b
   return ((access?.denied ?? 0) & right) !== 0
 }
 
-const NEVER = Number.POSITIVE_INFINITY
 
 function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
   const isKeptByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)

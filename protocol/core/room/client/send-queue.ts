@@ -5,9 +5,8 @@ import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
-import { messagesOf } from '../../wire/batch.ts'
+import { messagesOf, BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
-import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../wire/limits.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
 /** Above this, relayed frames are dropped. Links send them again. */

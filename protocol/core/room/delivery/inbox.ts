@@ -6,6 +6,7 @@
 // 2. A number is never passed over without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
 // 3. Memory is bounded. Waiting link messages occupy their link's window, and waiting frames have a limit of their own.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { Queue } from '../../base/queue.ts'
@@ -36,7 +37,7 @@ export type InboxInput<Message> =
   /** The member has reconnected, or we have. */
   | { readonly kind: 'returned'; readonly member: string }
   /** The member joined while we were cut off. It may have sent messages without knowing of us. */
-  | { readonly kind: 'cameWhileAway'; readonly member: string }
+  | { readonly kind: 'joinedWhileOffline'; readonly member: string }
   /** A frame of the member could not be decrypted. */
   | { readonly kind: 'frameLost'; readonly member: string }
   /** Our socket is lost, so we cannot tell what these members send until they return. */
@@ -92,7 +93,7 @@ interface Repair {
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #senders = new Map<string, Sender<Message>>()
   /** We remember how far we got, so that a sender that returns cannot deliver anything twice. */
-  readonly #former = new Map<string, Sender<Message>>()
+  readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
   readonly #repairs = new Map<Sender<Message>, Repair>()
   #frameBytes = 0
   #effects: InboxEffect<Message>[] = []
@@ -126,7 +127,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         this.#repairs.delete(sender)
         return this.#watch(sender, nowMs, 0)
       }
-      case 'cameWhileAway':
+      case 'joinedWhileOffline':
         // A member that we lost in this outage remembers us, and sends a status by itself.
         // Asking those too would link everyone with everyone after an outage.
         if (this.#former.get(input.member)?.wasLostInOutage) return
@@ -178,8 +179,6 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     if (skips !== 'backlog' && !sender.wasLostInOutage && sender.streams.every(({ next }) => next === 0))
       return
     this.#former.set(sender.id, sender)
-    const [oldest = ''] = this.#former.keys()
-    if (this.#former.size > FORMER_MEMBERS_MAX) this.#former.delete(oldest)
   }
 
   // ---- order ---------------------------------------------------------------------------------------------------------

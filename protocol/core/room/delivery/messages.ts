@@ -3,6 +3,7 @@
 // Everything is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
 // the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
 
+import { concat } from '../../crypto/suite.ts'
 import { encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { SERVICE_ROOM } from '../../wire/frame-registry.ts'
@@ -37,11 +38,11 @@ export type Status<Message = Uint8Array> = readonly [
 ]
 
 export function withPosition(position: Position, message: Uint8Array): Uint8Array {
-  return prefixed(encodeCbor([position], 'position'), message)
+  return concat([encodeCbor([position], 'position'), message])
 }
 
 export function encodeRepair(room: string, message: RepairRequest | Status): Uint8Array {
-  return prefixed(Uint8Array.of(SERVICE_ROOM), encodeCbor([room, message], 'repair'))
+  return concat([Uint8Array.of(SERVICE_ROOM), encodeCbor([room, message], 'repair')])
 }
 
 export function isPosition(value: unknown): value is Position {
@@ -74,11 +75,4 @@ function isPerStream(value: unknown, isValid: (each: unknown) => boolean): boole
 /** The bound leaves room to count on without losing precision. */
 function isCount(value: unknown): value is number {
   return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
-}
-
-function prefixed(prefix: Uint8Array, bytes: Uint8Array): Uint8Array {
-  const whole = new Uint8Array(prefix.length + bytes.length)
-  whole.set(prefix)
-  whole.set(bytes, prefix.length)
-  return whole
 }

@@ -8,6 +8,7 @@
 // 3. A member gets no repair of a message that was sent before it arrived, and none twice.
 // 4. No member's progress affects when another one gets a message.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { Queue } from '../../base/queue.ts'
@@ -25,9 +26,9 @@ import {
 /** Room-wide sends that wait for the edge. Above this, a send fails with `queue-full`. */
 export const UNCONFIRMED_MAX = 256
 /** Frames are kept for repairs this long, which covers noticing a dead socket and the grace periods after it. Above the limits, the oldest go. */
-const KEPT_MS = 90_000
-const KEPT_MAX = 4_096
-const KEPT_BYTES_MAX = 4 * MIB
+const RETAINED_MS = 90_000
+const RETAINED_MAX = 4_096
+const RETAINED_BYTES_MAX = 4 * MIB
 /** Former members that are remembered, so that they can be told what they missed if they return. */
 export const FORMER_MEMBERS_MAX = 1_000
 
@@ -109,7 +110,7 @@ interface Member {
   statusesInFlight: number
 }
 
-interface KeptFrame extends Send {
+interface RetainedFrame extends Send {
   readonly number: number
   readonly byLink: readonly number[]
   readonly untilMs: number
@@ -127,14 +128,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly counts: number[]
   readonly #random: Random
   readonly #members = new Map<string, Member>()
-  readonly #former = new Map<string, Member>()
+  readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
   readonly #unsettled = new Map<number, Unsettled>()
   /** The frames whose senders still wait for the edge, oldest first. They stay here even if `#kept` has no room for them. */
-  readonly #unconfirmed = new Map<number, KeptFrame>()
+  readonly #unconfirmed = new Map<number, RetainedFrame>()
   /** Sends that were made while we were cut off and knew no members. */
   #unsent: Send[] = []
-  readonly #kept = new Queue<KeptFrame>()
-  #keptBytes = 0
+  readonly #retained = new Queue<RetainedFrame>()
+  #retainedBytes = 0
   #serial = 0
   #isOnline = false
   #effects: OutboxEffect[] = []
@@ -168,7 +169,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#kept.at(0)?.untilMs
+    return this.#retained.at(0)?.untilMs
   }
 
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
@@ -256,8 +257,6 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     member.hasLeft = hasLeft
     this.#members.delete(member.id)
     this.#former.set(member.id, member)
-    const [oldest = ''] = this.#former.keys()
-    if (this.#former.size > FORMER_MEMBERS_MAX) this.#former.delete(oldest)
     for (const { pending } of member.streams)
       for (const { token } of pending) this.#copyFailed(token, member.id)
   }
@@ -303,10 +302,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#effects = this.#effects.concat(copies)
     if (!isFrame) return
     const byLink = blocked.map(({ alias }) => alias)
-    const frame = { token, stream, data, number, byLink, untilMs: nowMs + KEPT_MS, isConfirmed: false }
+    const frame = { token, stream, data, number, byLink, untilMs: nowMs + RETAINED_MS, isConfirmed: false }
     this.#unconfirmed.set(token, frame)
-    this.#kept.push(frame)
-    this.#keptBytes += data.length
+    this.#retained.push(frame)
+    this.#retainedBytes += data.length
     this.#sendFrame(frame)
   }
 
@@ -321,31 +320,31 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#effects.push({ kind: 'sendByLink', message, bytes })
   }
 
-  #sendFrame({ token, stream, number, byLink, data }: KeptFrame): void {
+  #sendFrame({ token, stream, number, byLink, data }: RetainedFrame): void {
     if (this.#isOnline)
       this.#effects.push({ kind: 'sendFrame', token, bytes: withPosition([stream, number, byLink], data) })
   }
 
   #resendFrames(): void {
-    const frames = [...new Set([...this.#unconfirmed.values(), ...this.#kept])].filter(
+    const frames = [...new Set([...this.#unconfirmed.values(), ...this.#retained])].filter(
       ({ isConfirmed }) => !isConfirmed,
     )
     for (const frame of frames.sort((one, other) => one.token - other.token)) this.#sendFrame(frame)
   }
 
   #trim(nowMs: number): void {
-    for (let oldest = this.#kept.at(0); oldest !== undefined; oldest = this.#kept.at(0)) {
-      if (oldest.untilMs > nowMs && this.#kept.length <= KEPT_MAX && this.#keptBytes <= KEPT_BYTES_MAX) return
-      this.#kept.shift()
-      this.#keptBytes -= oldest.data.length
+    for (let oldest = this.#retained.at(0); oldest !== undefined; oldest = this.#retained.at(0)) {
+      if (oldest.untilMs > nowMs && this.#retained.length <= RETAINED_MAX && this.#retainedBytes <= RETAINED_BYTES_MAX) return
+      this.#retained.shift()
+      this.#retainedBytes -= oldest.data.length
     }
   }
 
   // ---- outcomes ------------------------------------------------------------------------------------------------------
 
   #accepted(token: number): void {
-    for (let index = this.#kept.length - 1; index >= 0; index--) {
-      const frame = this.#kept.at(index) as KeptFrame
+    for (let index = this.#retained.length - 1; index >= 0; index--) {
+      const frame = this.#retained.at(index) as RetainedFrame
       if (frame.token !== token) continue
       frame.isConfirmed = true
       break
@@ -432,7 +431,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       const missing =
         from > through
           ? []
-          : [...this.#kept].filter(
+          : [...this.#retained].filter(
               (frame) => frame.stream === index && frame.number >= from && frame.number <= through,
             )
       return [stream.first, through, missing.map(({ number, data }) => [number, data])]

@@ -20,12 +20,58 @@
 // 3. While a member lacks our newest presence, or we lack its first, we keep trying. So presence converges.
 // 4. Each held message is released or refused exactly once, and those of one sender keep their order.
 
+import { NEVER } from '../../base/units.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { MIB } from '../../base/units.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'
-import { PresencePacer } from './presence-pacer.ts'
+
+/** Changes are at least this far apart: 60 a second, as screens show them. */
+const INTERVAL_MS = 1_000 / 60
+/** In a large room where everyone moves at once, the edge forwards at most this many changes a second. */
+const DELIVERIES_PER_SECOND = 5_000
+/** However large the room is, changes are not further apart than this. */
+const INTERVAL_MAX_MS = 2_000
+/** At most one change in this time is sent reliably. */
+const RELIABLE_INTERVAL_MS = 250
+
+/**
+ * Decides when changes to our own presence are sent. A cursor can move hundreds of times per second, so changes are coalesced. Most
+ * travel as datagrams, where a lost packet delays nothing, and the last change is always repeated reliably.
+ */
+class PresencePacer {
+  /** `unconfirmed`: the newest state has left only as a datagram. */
+  #state: 'settled' | 'changed' | 'unconfirmed' = 'settled'
+  #sentAtMs = Number.NEGATIVE_INFINITY
+  #reliableAtMs = Number.NEGATIVE_INFINITY
+
+  changed(): void {
+    this.#state = 'changed'
+  }
+
+  /** `audience` is the number of members to whom the edge forwards each change. Returns Infinity if there is nothing to send. */
+  dueAtMs(audience: number): number {
+    if (this.#state === 'settled') return Number.POSITIVE_INFINITY
+    if (this.#state === 'unconfirmed') return this.#reliableAtMs + RELIABLE_INTERVAL_MS
+    const forwardingMs = (audience ** 2 * 1_000) / DELIVERIES_PER_SECOND
+    return Math.max(0, this.#sentAtMs + Math.min(Math.max(INTERVAL_MS, forwardingMs), INTERVAL_MAX_MS))
+  }
+
+  /** Returns how to send the presence now, or undefined if it is not due. */
+  take(
+    audience: number,
+    nowMs: number,
+  ): { readonly isNew: boolean; readonly isReliable: boolean } | undefined {
+    if (this.dueAtMs(audience) > nowMs) return undefined
+    const isNew = this.#state === 'changed'
+    const isReliable = nowMs - this.#reliableAtMs >= RELIABLE_INTERVAL_MS
+    this.#state = isReliable ? 'settled' : 'unconfirmed'
+    this.#sentAtMs = nowMs
+    if (isReliable) this.#reliableAtMs = nowMs
+    return { isNew, isReliable }
+  }
+}
 
 /** A newcomer is announced when its presence arrives, or after this time. A slow handshake can take as long. */
 const PRESENCE_WAIT_MS = 3_000
@@ -44,7 +90,6 @@ const HELD_BYTES_MAX = 32 * MIB
 /** Each held message counts this much more than its size, for the memory of its record. */
 const HELD_OVERHEAD_BYTES = 512
 
-const NEVER = Number.POSITIVE_INFINITY
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
 /** `edge`: the edge shows the member to us. `link`: it does not, but our direct link to the member is alive. */

@@ -17,9 +17,6 @@ export const ROOM_PEERS_CEILING = 30_000
 /** Connections of one peer in a room: its tabs and devices. Above: refused as `room-full`. */
 export const CONNECTIONS_OF_PEER_MAX = 16
 
-/** Length of a room or network name. It must fit in a URL and a log line. Above: HTTP 400 `bad-name`. */
-export const NAME_LENGTH_MAX = 128
-
 /**
  * Metadata of one member. It is stored in the socket attachment, which holds 16,384 bytes, and sent to every new member: 1 MiB in a room of
  * 1,000. Above: refused as `too-large`.

@@ -9,25 +9,17 @@
 // The host stores the members: in socket attachments at the edge, in memory in the simulator. The machine reads only those it needs. To
 // relay one frame in a room of 1,000, it reads two.
 
+import { NO_BYTES } from '../../base/units.ts'
+import { tryFramesOf } from '../../wire/batch.ts'
 import { equalBytes, WireError } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { take } from '../../base/token-bucket.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import { framesOf } from '../../wire/batch.ts'
-import { encode, tryDecode } from '../../wire/codec.ts'
-import {
-  ADDRESS_AT,
-  FRAME,
-  type LeftReason,
-  PAYLOAD_AT,
-  type RefusalCode,
-  SERVICE_FEATURE,
-  type UndeliverableReason,
-  WIRE_VERSION,
-} from '../../wire/frame-registry.ts'
-import type { JoinFrame, RosterMember, WelcomeFrame } from '../../wire/frames.ts'
-import { MESSAGE_BYTES_MAX } from '../../wire/limits.ts'
+import { framesOf, MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
+import { encode, tryDecode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
+import { ADDRESS_AT, FRAME, type LeftReason, PAYLOAD_AT, type RefusalCode, SERVICE_FEATURE, type UndeliverableReason, WIRE_VERSION, SESSION_BYTES } from '../../wire/frame-registry.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { type Departures, newestDepartures, withDeparture } from '../departures.ts'
 import { ORIGIN_BYTES, ownEntry } from '../origin.ts'
@@ -43,7 +35,28 @@ import {
   UNREAD_BYTES_MAX,
 } from './limits.ts'
 import { describe, type Member, newMember } from './member.ts'
-import { rosterFrames } from './roster-frames.ts'
+
+/** Half a message, so two fit into a batch. A member with the longest metadata fits, too. */
+const ROSTER_FRAME_BYTES = 32_000
+const MEMBER_FIXED_BYTES = 4 + PEER_ID_BYTES + SESSION_BYTES + 2
+
+function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
+  const frames: Uint8Array[] = []
+  let part: RosterMember[] = []
+  let bytes = 0
+  for (const member of members) {
+    const more = MEMBER_FIXED_BYTES + member.metadata.length
+    if (bytes + more > ROSTER_FRAME_BYTES) {
+      frames.push(encode({ kind: 'roster', last: false, members: part }))
+      part = []
+      bytes = 0
+    }
+    part.push(member)
+    bytes += more
+  }
+  frames.push(encode({ kind: 'roster', last: true, members: part }))
+  return frames
+}
 
 /** The members of the room. Only the host adds and removes them, when it performs effects. */
 export interface Members {
@@ -102,7 +115,6 @@ interface RemovalNotice {
   readonly retryAfterMs?: number
 }
 
-const NO_HELLO = new Uint8Array()
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /** A room has no timers. Its members ask it to look for expired members (README.md, presence). */
@@ -173,7 +185,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     // Copies: a view would keep the whole join in memory, and the hello with it.
     const [peer, session, metadata] = [join.peer.slice(), join.session.slice(), join.metadata.slice()]
     const member = newMember({ address, peer, session, metadata }, grant, this.#recentDepartures(), nowMs)
-    const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_HELLO
+    const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: false, greeted: hello.length > 0 })
     const frame = encode({ kind: 'joined', member, hello })
@@ -190,7 +202,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#welcome(member, { resumed: true, greeted: false })
     if (this.#members.count - this.#removed.size > SMALL_ROOM_PEERS_MAX) {
       // The old socket may have lost broadcasts. This makes the others ask for them.
-      const frame = encode({ kind: 'joined', member, hello: NO_HELLO })
+      const frame = encode({ kind: 'joined', member, hello: NO_BYTES })
       this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     } else if (metadataChanged) this.#announceMetadata(member)
   }
@@ -255,8 +267,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #removeExpired(nowMs: number, except: Member | undefined): void {
     for (const member of this.#members.all()) {
       if (member === except || this.#removed.has(member)) continue
-      const heardAtMs = Math.max(this.#members.lastPingMs(member), member.sweptAtMs)
-      if (nowMs - heardAtMs <= this.#config.presenceTimeoutMs) continue
+      const receivedAtMs = Math.max(this.#members.lastPingMs(member), member.sweptAtMs)
+      if (nowMs - receivedAtMs <= this.#config.presenceTimeoutMs) continue
       this.#remove(member, 'vanished', { code: 'vanished' })
     }
   }
@@ -405,15 +417,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 }
 
 const REFUSALS = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
-
-function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefined {
-  try {
-    return framesOf(message)
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
-  }
-}
 
 function readAddress(frame: Uint8Array): number {
   const high = ((frame[ADDRESS_AT] as number) << 8) | (frame[ADDRESS_AT + 1] as number)

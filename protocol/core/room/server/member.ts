@@ -4,7 +4,8 @@ import { GRANT_BYTES } from '../../admission/pass.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
 import { concat } from '../../crypto/suite.ts'
-import { PEER_BYTES, SESSION_BYTES } from '../../wire/frame-registry.ts'
+import { SESSION_BYTES } from '../../wire/frame-registry.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import type { RosterMember } from '../../wire/frames.ts'
 import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 
@@ -48,16 +49,16 @@ export function newMember(
 }
 
 /** Replaces the member's metadata behind the `keptBytes` that the edge wrote. Returns true if it changed. */
-export function describe(member: Member, metadata: Uint8Array, keptBytes: number): boolean {
+export function describe(member: Member, metadata: Uint8Array, originBytes: number): boolean {
   const before = member.metadata
-  member.metadata = concat([before.subarray(0, keptBytes), metadata])
+  member.metadata = concat([before.subarray(0, originBytes), metadata])
   return !equalBytes(before, member.metadata)
 }
 
 export const RECORD_VERSION = 3
 const ADDRESS_AT = 1
 const PEER_AT = ADDRESS_AT + 4
-const SESSION_AT = PEER_AT + PEER_BYTES
+const SESSION_AT = PEER_AT + PEER_ID_BYTES
 const GRANT_AT = SESSION_AT + SESSION_BYTES
 const TIMES_AT = GRANT_AT + GRANT_BYTES
 const DEPARTURES_AT = TIMES_AT + 6 * 8

@@ -5,12 +5,9 @@ import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped } from './drops.ts'
-import { type BoxKeys, boxKeys, NONCE_0, wipe } from './key-schedule.ts'
-import { NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './labels.ts'
+import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
+import { type BoxKeys, boxKeys, NONCE_0, wipe, type SecretKey, secretKey, NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './key-schedule.ts'
 import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1, writeM3 } from './layout.ts'
-import { type SecretKey, secretKey } from './secret-key.ts'
-import { eraseSession, makeSession, type Session } from './session.ts'
 
 /**
  * A first message with its key. It is the same for every peer, so a client can send it to a whole room as it joins, and each member answers
@@ -67,31 +64,31 @@ export class Initiator {
   /** Send this, and repeat it until an answer comes. */
   readonly m1: Uint8Array
   readonly #suite: Suite
-  readonly #dialling: InitiatorOptions
+  readonly #options: InitiatorOptions
   readonly #h1: Promise<Uint8Array>
   #state: State
 
-  static async start(suite: Suite, dialling: InitiatorOptions): Promise<Initiator> {
-    const { peer } = dialling
+  static async start(suite: Suite, options: InitiatorOptions): Promise<Initiator> {
+    const { peer } = options
     if (peer.length !== SIZES.hash) throw new RangeError('a peer id has 32 bytes')
     const [binding, { m1, secret }] = await Promise.all([
-      encodeBinding(suite.hash, dialling.binding),
-      dialling.hello ? copyOf(dialling.hello) : makeHello(suite),
+      encodeBinding(suite.hash, options.binding),
+      options.hello ? copyOf(options.hello) : makeHello(suite),
     ])
     const h1 = suite.hash.sha256(NAME, binding, m1) // M1 can leave before this is known.
     h1.catch(() => {}) // `receive` reports it.
-    return new Initiator(suite, { ...dialling, peer: peer.slice() }, m1, h1, secret)
+    return new Initiator(suite, { ...options, peer: peer.slice() }, m1, h1, secret)
   }
 
   private constructor(
     suite: Suite,
-    dialling: InitiatorOptions,
+    options: InitiatorOptions,
     m1: Uint8Array,
     h1: Promise<Uint8Array>,
     secret: SecretKey,
   ) {
     this.#suite = suite
-    this.#dialling = dialling
+    this.#options = options
     this.m1 = m1
     this.#h1 = h1
     this.#state = { kind: 'dialled', secret }
@@ -109,7 +106,7 @@ export class Initiator {
     const opened = await this.#open(m2, state.secret)
     if ('kind' in opened) return opened
     const { keys, h2, auth } = opened
-    const peer = await isKeyOf(this.#suite.hash, this.#dialling.peer, auth.publicKey)
+    const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
     // Verifies the peer's signature and makes ours at the same time. Ours is sent only if the peer's is valid.
     const [good, proof] = peer
       ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
@@ -156,14 +153,14 @@ export class Initiator {
   }
 
   async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {
-    const { key } = this.#dialling.identity
+    const { key } = this.#options.identity
     const h3 = await this.#suite.hash.sha256(h2, m2.box)
     return { h3, signature: await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey])) }
   }
 
   async #answer({ keys }: Opened, { h3, signature }: Proof) {
     const { hash, aead } = this.#suite
-    const { identity, peer } = this.#dialling
+    const { identity, peer } = this.#options
     const content = writeAuth({ publicKey: identity.key.publicKey, signature })
     const box = await (await aead.key(keys.initiator)).seal(NONCE_0, h3, content)
     wipe(keys.initiator)

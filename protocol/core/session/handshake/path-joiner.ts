@@ -2,14 +2,11 @@
 // initiator uses even path numbers and the responder odd ones, each number once. So records of different paths never share a key.
 
 import { equalBytes, Reader } from '../../base/bytes.ts'
-import { equalMacs } from '../../crypto/equal-macs.ts'
-import { concat, type Suite } from '../../crypto/suite.ts'
+import { equalMacs, concat, type Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped } from './drops.ts'
-import { expand, takeSecret, wipe } from './key-schedule.ts'
-import { PATH_ACCEPT, PATH_JOIN } from './labels.ts'
+import { type Dropped, dropped, other, type Role, type Session } from './session.ts'
+import { expand, takeSecret, wipe, PATH_ACCEPT, PATH_JOIN } from './key-schedule.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
-import { other, type Role, type Session } from './session.ts'
 
 /** The path of the handshake. */
 export const FIRST_PATH = 0

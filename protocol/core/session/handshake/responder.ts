@@ -5,11 +5,9 @@ import { equalBytes } from '../../base/bytes.ts'
 import { concat, type Suite } from '../../crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped } from './drops.ts'
-import { type BoxKeys, boxKeys, NONCE_0, wipe } from './key-schedule.ts'
-import { NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './labels.ts'
+import { type Dropped, dropped, makeSession, type Session } from './session.ts'
+import { type BoxKeys, boxKeys, NONCE_0, wipe, NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './key-schedule.ts'
 import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
-import { makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {
   readonly identity: Identity
@@ -36,17 +34,17 @@ type State = { readonly kind: 'listening' } | Answered | { readonly kind: 'close
 
 export class Responder {
   readonly #suite: Suite
-  readonly #answering: ResponderOptions
+  readonly #options: ResponderOptions
   readonly #binding: Uint8Array
   #state: State = { kind: 'listening' }
 
-  static async listen(suite: Suite, answering: ResponderOptions): Promise<Responder> {
-    return new Responder(suite, answering, await encodeBinding(suite.hash, answering.binding))
+  static async listen(suite: Suite, options: ResponderOptions): Promise<Responder> {
+    return new Responder(suite, options, await encodeBinding(suite.hash, options.binding))
   }
 
-  private constructor(suite: Suite, answering: ResponderOptions, binding: Uint8Array) {
+  private constructor(suite: Suite, options: ResponderOptions, binding: Uint8Array) {
     this.#suite = suite
-    this.#answering = answering
+    this.#options = options
     this.#binding = binding
   }
 
@@ -70,7 +68,7 @@ export class Responder {
     if (state.kind === 'answered' && equalBytes(received, state.m1)) return { kind: 'answer', m2: state.m2 }
     if (state.kind !== 'listening') return dropped('unexpected')
     const { hash, kem } = this.#suite
-    if (this.#answering.admits?.() === false) return dropped('rate-limited')
+    if (this.#options.admits?.() === false) return dropped('rate-limited')
 
     const [made, h1] = await Promise.all([
       kem.encapsulate(publicKey),
@@ -95,7 +93,7 @@ export class Responder {
   }
 
   async #proof(h2: Uint8Array): Promise<Uint8Array> {
-    const { identity } = this.#answering
+    const { identity } = this.#options
     const { publicKey } = identity.key
     const signature = await identity.key.sign(SIGN_RESPONDER, concat([h2, publicKey]))
     return writeAuth({ publicKey, signature })

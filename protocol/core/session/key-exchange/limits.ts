@@ -1,21 +1,8 @@
 // Limits of handshakes and keys: how often a message is repeated, how many handshakes are answered, and what waits for keys.
 
 import { MIB } from '../../base/units.ts'
-import { MESSAGE_BYTES_MAX } from '../../wire/limits.ts'
+import { MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
 
-/** The first message of a handshake is repeated after this time. It doubles up to the maximum. */
-export const KEYING_RESEND_MS = 1_000
-export const KEYING_RESEND_MAX_MS = 8_000
-/** If both peers start a handshake, the winner's goes on alone for this many tries. Then its messages may be getting lost. */
-export const KEYING_CROSSED_TRIES = 2
-/** After this many tries (1 + 2 + 4 s) the handshake moves to another room, if there is one. This room may lose messages. */
-export const KEYING_DIAL_TRIES = 3
-/** A path is given up after this many unanswered joins: 1 + 2 + 4 s. */
-export const KEYING_JOIN_TRIES = 3
-/** Peers make a new handshake after this time. A stolen session is useless from then on. */
-export const SESSION_LIFE_MS = 24 * 3_600_000
-/** If the peer has joined no path after this time, and messages wait, the client starts a handshake itself. */
-export const KEYING_STRANDED_MS = 3_000
 /**
  * Handshakes answered for all peers, per second and at once. Each takes a phone 20 ms where lattices are computed in JavaScript. A room of
  * 50 that meets at once is answered within a second. Above: dropped, and the peer tries again.

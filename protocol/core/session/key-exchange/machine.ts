@@ -6,12 +6,328 @@
 // 3. A path has a number of the current session, or none.
 // 4. A message ends nothing that works, unless its sender proved the peer's keys.
 
+import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import type { Role } from '../handshake/session.ts'
-import { KEYING_CROSSED_TRIES, KEYING_DIAL_TRIES, KEYING_STRANDED_MS, SESSION_LIFE_MS } from './limits.ts'
-import { isDue, PathKeys, type ResendingTask, type SessionState } from './path-keys.ts'
-import type { KeyExchangeConfig, KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
+import type { Role, HandshakeDrop } from '../handshake/session.ts'
+import type { PathName } from '../../base/traffic.ts'
+import type { MessageType } from '../handshake/layout.ts'
+
+/** The first message of a handshake is repeated after this time. It doubles up to the maximum. */
+const HANDSHAKE_RESEND_MS = 1_000
+const HANDSHAKE_RESEND_MAX_MS = 8_000
+/** If both peers start a handshake, the winner's goes on alone for this many tries. Then its messages may be getting lost. */
+const CROSSED_DIAL_TRIES = 2
+/** After this many tries (1 + 2 + 4 s) the handshake moves to another room, if there is one. This room may lose messages. */
+const DIAL_TRIES = 3
+/** A path is given up after this many unanswered joins: 1 + 2 + 4 s. */
+const PATH_JOIN_TRIES = 3
+/** Peers make a new handshake after this time. A stolen session is useless from then on. */
+export const SESSION_LIFE_MS = 24 * 3_600_000
+/** If the peer has joined no path after this time, and messages wait, the client starts a handshake itself. */
+const PATH_JOIN_WAIT_MS = 3_000
+
+interface KeyExchangeConfig {
+  /** Of two handshakes that both sides start at once, ours goes on. True on exactly one side. */
+  readonly wins: boolean
+}
+
+/** The result of a task. A task is one part of a handshake, with its keys and its state. */
+export type TaskResult =
+  /** A message to send, and to send again while no answer comes: M1, M2 or a join. `isSent`: the peer got it with our hello. */
+  | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
+  /** The same message again, because the peer repeated its own. */
+  | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
+  /** The initiator's reply is M3. */
+  | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
+  | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
+  | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
+  /** The platform's cryptography failed, or all path numbers are used. */
+  | { readonly kind: 'impossible' }
+
+export type KeyExchangeInput =
+  /** There is something to send to the peer. */
+  | { readonly kind: 'wanted' }
+  /** Paths are numbered by the host. A number is never used again. */
+  | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName }
+  | { readonly kind: 'pathDown'; readonly path: number }
+  | {
+      readonly kind: 'message'
+      readonly path: number
+      readonly type: MessageType
+      readonly bytes: Uint8Array
+    }
+  | { readonly kind: 'result'; readonly task: number; readonly result: TaskResult }
+  /** A record was opened: the first of this session on this path. */
+  | { readonly kind: 'heard'; readonly session: number; readonly path: number }
+  /** An ordered channel brought something that is not its next record. */
+  | { readonly kind: 'broken'; readonly path: number }
+  /** The peer has acknowledged nothing for long. It may be unable to open our records. */
+  | { readonly kind: 'unanswered' }
+  | { readonly kind: 'wake' }
+
+export type KeyExchangeEffect =
+  /** Start a task: a handshake as its initiator or responder, or the joining of a path. */
+  | { readonly kind: 'begin'; readonly task: number; readonly as: 'dial' | 'answer'; readonly path: number }
+  | {
+      readonly kind: 'begin'
+      readonly task: number
+      readonly as: 'join' | 'accept'
+      readonly path: number
+      readonly session: number
+    }
+  | { readonly kind: 'feed'; readonly task: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'end'; readonly task: number }
+  | { readonly kind: 'transmit'; readonly path: number; readonly bytes: Uint8Array }
+  /** Erase this session. A session has the number of the task that made it. */
+  | { readonly kind: 'retire'; readonly session: number }
+  /** Records on this path belong to this session from now on, under this number. */
+  | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
+  /** Records may be sent on this path. `first`: send one at once, so that the peer may send too. */
+  | { readonly kind: 'open'; readonly path: number; readonly first: boolean }
+  | { readonly kind: 'detach'; readonly path: number }
+  /** The path is of no use. A direct connection must be made again. */
+  | { readonly kind: 'giveUp'; readonly path: number }
+  | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
+
+interface SessionState {
+  /** The task that made it. */
+  readonly id: number
+  readonly role: Role
+  /** The path of its handshake. */
+  readonly path: number
+  readonly sinceMs: number
+}
+
+/** A task whose message is sent again until an answer comes. */
+interface ResendingTask {
+  readonly task: number
+  /** Undefined while the message is being made. */
+  message?: Uint8Array
+  tries: number
+  dueAtMs?: number
+}
+
+interface PathState {
+  readonly id: number
+  readonly via: PathName
+  /** The session has a number for this path. */
+  attached: boolean
+  /** Records may be sent. */
+  open: boolean
+  join: ResendingTask | undefined
+}
+
+interface PathKeysOwner {
+  newTask(): number
+  emit(effect: KeyExchangeEffect): void
+}
+
+/** The session cannot be joined any more. A new handshake is needed. */
+type SessionOutcome = 'lost' | undefined
+
+/** Tracks the paths of one link, and extends the session to them through our joins and the peer's. */
+class PathKeys {
+  readonly #owner: PathKeysOwner
+  readonly #paths = new Map<number, PathState>()
+  /** Joins of the peer that are being checked: the path of each task. */
+  readonly #accepting = new Map<number, number>()
+
+  constructor(owner: PathKeysOwner) {
+    this.#owner = owner
+  }
+
+  get(id: number): PathState | undefined {
+    return this.#paths.get(id)
+  }
+
+  /** The newest relay path. */
+  get relay(): PathState | undefined {
+    return [...this.#paths.values()].findLast(({ via }) => via === 'relay')
+  }
+
+  /** Returns the next relay path in turn. Undefined if there is no other one. */
+  relayAfter(id: number): PathState | undefined {
+    const relays = [...this.#paths.values()].filter(({ via }) => via === 'relay')
+    const next = relays.at(relays.findIndex((path) => path.id === id) - 1)
+    return next?.id === id ? undefined : next
+  }
+
+  get isAnyOpen(): boolean {
+    return [...this.#paths.values()].some(({ open }) => open)
+  }
+
+  get isJoining(): boolean {
+    return this.#accepting.size > 0 || [...this.#paths.values()].some(({ join }) => join !== undefined)
+  }
+
+  wakesAtMs(): (number | undefined)[] {
+    return [...this.#paths.values()].map(({ join }) => join?.dueAtMs)
+  }
+
+  up(id: number, via: PathName): void {
+    this.#paths.set(id, { id, via, attached: false, open: false, join: undefined })
+  }
+
+  down(id: number): void {
+    const path = this.#paths.get(id)
+    if (path !== undefined) this.#endJoin(path)
+    this.#paths.delete(id)
+    for (const [task, on] of this.#accepting) {
+      if (on !== id) continue
+      this.#accepting.delete(task)
+      this.#owner.emit({ kind: 'end', task })
+    }
+  }
+
+  /** Moves all paths to a new session. */
+  adopt(session: SessionState): void {
+    // Joins that are still being checked are of the old session. Their numbers must not be taken for numbers of the new one.
+    for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
+    this.#accepting.clear()
+    for (const path of this.#paths.values()) {
+      this.#endJoin(path)
+      if (path.attached) this.detach(path)
+    }
+    const path = this.#paths.get(session.path)
+    if (path === undefined) return
+    this.#attach(path, session, 0)
+    this.open(path, session.role === 'initiator')
+  }
+
+  open(path: PathState, first: boolean): void {
+    path.open = true
+    this.#owner.emit({ kind: 'open', path: path.id, first })
+  }
+
+  detach(path: PathState): void {
+    path.attached = false
+    path.open = false
+    this.#owner.emit({ kind: 'detach', path: path.id })
+  }
+
+  /** The session's initiator joins every direct connection, and one relay path. */
+  joinAll({ role, id: session }: SessionState): void {
+    if (role !== 'initiator') return
+    const paths = [...this.#paths.values()].reverse()
+    let isRelayed = paths.some(({ via, attached, join }) => via === 'relay' && (attached || join))
+    for (const path of paths) {
+      if (path.attached || path.join !== undefined || (path.via === 'relay' && isRelayed)) continue
+      if (path.via === 'relay') isRelayed = true
+      const task = this.#owner.newTask()
+      path.join = { task, tries: 0 }
+      this.#owner.emit({ kind: 'begin', task, as: 'join', path: path.id, session })
+    }
+  }
+
+  /** Returns false if the message is no answer to a join of ours, and there is no session that the peer could join. */
+  receive(
+    type: 'join' | 'accept',
+    path: PathState,
+    bytes: Uint8Array,
+    session: SessionState | undefined,
+  ): boolean {
+    if (type === 'accept') {
+      if (path.join !== undefined) this.#owner.emit({ kind: 'feed', task: path.join.task, bytes })
+      return path.join !== undefined
+    }
+    if (session === undefined) return false
+    const task = this.#owner.newTask()
+    this.#accepting.set(task, path.id)
+    this.#owner.emit({ kind: 'begin', task, as: 'accept', path: path.id, session: session.id })
+    this.#owner.emit({ kind: 'feed', task, bytes })
+    return true
+  }
+
+  result(task: number, result: TaskResult, session: SessionState | undefined, nowMs: number): SessionOutcome {
+    const accepted = this.#accepting.get(task)
+    if (accepted !== undefined) {
+      this.#accepted(task, accepted, result, session)
+      return undefined
+    }
+    const path = [...this.#paths.values()].find(({ join }) => join?.task === task)
+    return path?.join === undefined ? undefined : this.#joined(path, path.join, result, session, nowMs)
+  }
+
+  wake(nowMs: number): SessionOutcome {
+    let outcome: SessionOutcome
+    for (const path of [...this.#paths.values()])
+      if (isDue(path.join, nowMs)) outcome = this.#joinAgain(path, path.join, nowMs) ?? outcome
+    return outcome
+  }
+
+  send(sender: ResendingTask, path: number, message: Uint8Array, nowMs: number, isSent = false): void {
+    sender.message = message
+    sender.dueAtMs = nowMs + backoffMs(sender.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
+    sender.tries++
+    if (!isSent) this.#owner.emit({ kind: 'transmit', path, bytes: message })
+  }
+
+  #joined(
+    path: PathState,
+    join: ResendingTask,
+    result: TaskResult,
+    session: SessionState | undefined,
+    nowMs: number,
+  ): SessionOutcome {
+    if (result.kind === 'send') {
+      this.send(join, path.id, result.bytes, nowMs)
+    } else if (result.kind === 'joined' && session !== undefined) {
+      this.#endJoin(path)
+      this.#attach(path, session, result.number)
+      this.open(path, true)
+    } else if (result.kind === 'impossible') {
+      this.#endJoin(path)
+      return 'lost'
+    }
+    return undefined
+  }
+
+  #accepted(task: number, id: number, result: TaskResult, session: SessionState | undefined): void {
+    this.#accepting.delete(task)
+    this.#owner.emit({ kind: 'end', task })
+    const path = this.#paths.get(id)
+    if (result.kind === 'repeat') this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
+    if (result.kind !== 'joined' || path === undefined || session === undefined) return
+    if (result.reply !== undefined) this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
+    this.#endJoin(path)
+    this.#attach(path, session, result.number)
+    // A direct connection opens with the first record that comes on it: see README.md.
+    if (path.via === 'relay') this.open(path, false)
+  }
+
+  #joinAgain(path: PathState, join: ResendingTask, nowMs: number): SessionOutcome {
+    if (join.message === undefined) return undefined
+    if (join.tries < PATH_JOIN_TRIES) {
+      this.send(join, path.id, join.message, nowMs)
+      return undefined
+    }
+    this.#endJoin(path)
+    if (path.via === 'relay') return 'lost'
+    this.giveUp(path)
+    return undefined
+  }
+
+  giveUp(path: PathState): void {
+    this.down(path.id)
+    this.#owner.emit({ kind: 'giveUp', path: path.id })
+  }
+
+  #attach(path: PathState, session: SessionState, number: number): void {
+    if (path.attached) this.detach(path)
+    path.attached = true
+    this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, number })
+  }
+
+  #endJoin(path: PathState): void {
+    if (path.join !== undefined) this.#owner.emit({ kind: 'end', task: path.join.task })
+    path.join = undefined
+  }
+}
+
+function isDue(sender: ResendingTask | undefined, nowMs: number): sender is ResendingTask {
+  return sender?.dueAtMs !== undefined && nowMs >= sender.dueAtMs
+}
 
 /** A handshake that we started. */
 interface Dial extends ResendingTask {
@@ -63,7 +379,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#receive(input, nowMs)
     this.#dialIfNeeded()
     if (this.#session !== undefined) this.#paths.joinAll(this.#session)
-    this.#strandedAtMs = this.#isStranded ? (this.#strandedAtMs ?? nowMs + KEYING_STRANDED_MS) : undefined
+    this.#strandedAtMs = this.#isStranded ? (this.#strandedAtMs ?? nowMs + PATH_JOIN_WAIT_MS) : undefined
     return this.#effects
   }
 
@@ -163,7 +479,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
       // Both sides started. The winner's handshake goes on, unless the peer seems not to hear it.
-      if (this.#config.wins && this.#dial.tries <= KEYING_CROSSED_TRIES) return
+      if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
       // The winner keeps its own too: the loser gives up its own as soon as it hears the winner's on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()
       this.#isWanted = true // In case the peer's handshake fails.
@@ -244,7 +560,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     for (const answer of this.#answers.values()) {
       if (!isDue(answer, nowMs)) continue
       const { message, tries } = answer
-      if (message === undefined || tries > KEYING_CROSSED_TRIES) this.#endAnswer(answer.path)
+      if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)
       else this.#paths.send(answer, answer.path, message, nowMs)
     }
     if (this.#paths.wake(nowMs) === 'lost') this.#startOver()
@@ -253,7 +569,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   #dialAgain(dial: Dial, nowMs: number): void {
-    const other = dial.tries >= KEYING_DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
+    const other = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
     if (other !== undefined) {
       this.#endDial()
       return this.#beginDial(other.id)

@@ -2,8 +2,7 @@
 // hashes the secret forward, and never back. All channels of a direction step together, so an idle channel keeps no old keys.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
-import { expand, wipe } from '../handshake/key-schedule.ts'
-import { RECORD_IV, RECORD_KEY, RECORD_STEP } from '../handshake/labels.ts'
+import { expand, wipe, RECORD_IV, RECORD_KEY, RECORD_STEP } from '../handshake/key-schedule.ts'
 
 /** The generation and the step have four bits each in a record. */
 const MODULUS = 16

@@ -7,9 +7,7 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
-import { expand, takeSecret, wipe } from '../handshake/key-schedule.ts'
-import { REKEY, ROOT, TRAFFIC_INITIATOR, TRAFFIC_RESPONDER } from '../handshake/labels.ts'
-import { type SecretKey, secretKey } from '../handshake/secret-key.ts'
+import { expand, takeSecret, wipe, type SecretKey, secretKey, REKEY, ROOT, TRAFFIC_INITIATOR, TRAFFIC_RESPONDER } from '../handshake/key-schedule.ts'
 import { other, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'

@@ -2,9 +2,19 @@
 // are still on their way. Nothing changes before a record is authenticated.
 
 import type { Suite } from '../../crypto/suite.ts'
-import type { RecordDrop } from './drops.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
 import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from './layout.ts'
+
+const RECORD_DROPS = [
+  'malformed', // too short, or of an unknown type
+  'closed', // the path or the link is closed
+  'epoch', // its keys are not known yet, or are erased
+  'out-of-order', // not the next one on an ordered channel
+  'unopened', // cannot be decrypted: changed, or encrypted with other keys
+  'replayed', // received before, or too old to know
+] as const
+
+export type RecordDrop = (typeof RECORD_DROPS)[number]
 
 /** Old keys are erased after this time. No record takes longer, on any path. */
 export const OLD_EPOCH_MS = 30_000

@@ -1,10 +1,10 @@
 // Encrypts the frames of one channel. Frames that come while a record is being encrypted share the next record, so more traffic needs
 // fewer records for each frame.
 
+import { NO_BYTES } from '../../base/units.ts'
 import { type Pieces, packMessage } from '../../wire/batch.ts'
 import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
-const NOTHING = new Uint8Array()
 /** Smaller bodies get memory of their own, because most links never send larger ones. */
 const SHARED_FROM_BYTES = 16 * 1024
 
@@ -84,7 +84,7 @@ export class RecordWriter {
   }
 
   #next(): Uint8Array {
-    if (this.#frames.length === 0) return NOTHING
+    if (this.#frames.length === 0) return NO_BYTES
     const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) => {
       if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) return new Uint8Array(bytes)
       this.#buffer ??= new Uint8Array(this.#bytesMax)

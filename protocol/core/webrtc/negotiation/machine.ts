@@ -7,30 +7,187 @@
 // 3. Every attempt ends: opened, or failed with a reason.
 // 4. A failed restart ends an open connection only if that was silent or disconnected.
 
-import { type Machine, randomU32 } from '../../base/machine-interface.ts'
-import type { DescriptionFrame, SignalFrame } from '../../wire/frames.ts'
-import { type Connection, newConnection } from './connection.ts'
-import {
-  ATTEMPT_RETRY_MAX_MS,
-  ATTEMPT_RETRY_MS,
-  ATTEMPT_TIMEOUT_MS,
-  CANDIDATE_GATHER_MS,
-  ICE_RESTART_AFTER_MS,
-  ICE_RESTART_SILENT_MS,
-  RECOVERY_MS,
-  RECOVERY_RETRY_MAX_MS,
-  RECOVERY_RETRY_MS,
-  RESTART_TIMEOUT_MS,
-  SIGNAL_RESEND_MS,
-} from './limits.ts'
-import { OfferLimit } from './offer-limit.ts'
-import type {
-  FailureReason,
-  NegotiationConfig,
-  NegotiationEffect,
-  NegotiationInput,
-  NegotiationState,
-} from './types.ts'
+import { backoffMs } from '../../base/backoff.ts'
+import { type Machine, randomU32, type Random } from '../../base/machine-interface.ts'
+import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
+import { FULL, take } from '../../base/token-bucket.ts'
+import type { DropReason } from '../../base/drops.ts'
+import type { DeclineReason } from '../../wire/frame-registry.ts'
+import type { SkipReason } from '../paths/profile.ts'
+
+/** An offer without an answer is sent again after this time. The room may have been reconnecting. */
+export const SIGNAL_RESEND_MS = 3_000
+/** An attempt fails if no channel is open after this time. Chromium reports no failure if it can resolve none of the candidates. */
+export const ATTEMPT_TIMEOUT_MS = 16_000
+/**
+ * New connections that a peer can start, per second and at once. Chromium allows 500 for a page, and counts closed ones until it collects
+ * them. Above: dropped, and the peer offers again.
+ */
+export const OFFERS_PER_SECOND = 1 / 2
+export const OFFERS_BURST = 8
+/** ICE restarts if an open connection is disconnected for this long. */
+const ICE_RESTART_AFTER_MS = 1_500
+/** ICE restarts this long after the link found a path silent, which takes the link a second. */
+const ICE_RESTART_SILENT_MS = 1_000
+/** A restart has failed after this time. A new connection may still work. */
+export const RESTART_TIMEOUT_MS = 8_000
+/**
+ * If peers were connected directly within `RECOVERY_MS`, the next attempts follow after these times, the first value doubled up to the
+ * second. So they are connected again within ten seconds of the path working again.
+ */
+const RECOVERY_MS = 600_000
+const RECOVERY_RETRY_MS = 1_000
+const RECOVERY_RETRY_MAX_MS = 8_000
+/** Otherwise the next attempt waits this long. The time doubles up to the maximum. */
+export const ATTEMPT_RETRY_MS = 15_000
+export const ATTEMPT_RETRY_MAX_MS = 300_000
+/** Candidates found within this time share a frame. */
+const CANDIDATE_GATHER_MS = 20
+
+export type FailureReason =
+  | 'no-answer' // the peer did not answer our offer
+  | 'no-path' // no pair of candidates worked in time
+  | 'ice-failed' // the browser says that none will
+  | 'not-supported' // the browser could not do what the descriptions ask
+  | SkipReason // the attempt was hopeless
+
+export interface NegotiationConfig {
+  /** True for the peer that gives up its own offer if both peers offer. */
+  readonly polite: boolean
+  /** Returns why new connections are declined now, or undefined if they are accepted. */
+  readonly declineReason: () => DeclineReason | undefined
+  readonly random: Random
+}
+
+export type NegotiationInput =
+  | { readonly kind: 'connect' }
+  | { readonly kind: 'signal'; readonly frame: SignalFrame }
+  /** The browser made our offer or answer. */
+  | {
+      readonly kind: 'described'
+      readonly connection: number
+      readonly as: 'offer' | 'answer'
+      readonly round: number
+      readonly sdp: string
+    }
+  | { readonly kind: 'candidate'; readonly connection: number; readonly candidate: string }
+  | { readonly kind: 'broken'; readonly connection: number }
+  | {
+      readonly kind: 'iceState'
+      readonly connection: number
+      readonly state: 'connected' | 'disconnected' | 'failed' | 'closed'
+    }
+  | { readonly kind: 'channelsOpen'; readonly connection: number }
+  | { readonly kind: 'channelsClosed'; readonly connection: number }
+  /** The link receives nothing on the open connection, or receives something again. */
+  | { readonly kind: 'silent' }
+  | { readonly kind: 'heard' }
+  /** The connection uses TURN credentials that have been replaced and will expire. */
+  | { readonly kind: 'renewed'; readonly connection: number }
+  /** Signals can reach the peer again. Earlier ones may be lost. */
+  | { readonly kind: 'reachable' }
+  | { readonly kind: 'networkChanged' }
+  /** The networks of the two peers allow no direct connection. */
+  | { readonly kind: 'skip'; readonly reason: SkipReason }
+  | { readonly kind: 'close' }
+  | { readonly kind: 'wake' }
+
+export type NegotiationEffect =
+  | { readonly kind: 'create'; readonly connection: number }
+  | {
+      readonly kind: 'makeOffer'
+      readonly connection: number
+      readonly round: number
+      readonly restart: boolean
+    }
+  | {
+      readonly kind: 'acceptOffer'
+      readonly connection: number
+      readonly round: number
+      readonly sdp: string
+    }
+  | { readonly kind: 'acceptAnswer'; readonly connection: number; readonly sdp: string }
+  | { readonly kind: 'addCandidates'; readonly connection: number; readonly candidates: readonly string[] }
+  | { readonly kind: 'destroy'; readonly connection: number }
+  | { readonly kind: 'signal'; readonly frame: SignalFrame }
+  | { readonly kind: 'opened'; readonly connection: number }
+  | { readonly kind: 'lost'; readonly connection: number }
+  | { readonly kind: 'failed'; readonly reason: FailureReason }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+type NegotiationState =
+  | { readonly kind: 'idle' }
+  | { readonly kind: 'attempting' }
+  | { readonly kind: 'open' }
+  | { readonly kind: 'failed'; readonly reason: FailureReason; readonly retryAtMs: number }
+  | { readonly kind: 'declined'; readonly reason: DeclineReason }
+
+interface Connection {
+  readonly id: number
+  round: number
+  /** Our offer of this round, until it is answered. `frame` is set when the browser has made it. */
+  offering: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
+  /** The last round of the peer that we answered. The answer is kept to repeat it. */
+  answered: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
+  /** True after the peer's first description. */
+  met: boolean
+  open: boolean
+  /** True if it is open, and the link receives nothing on it. */
+  silent: boolean
+  /** True if it is open, and ICE reports that it is disconnected. */
+  disconnected: boolean
+  /** The attempt or restart fails at this time. */
+  deadlineMs: number | undefined
+  /** ICE restarts at this time, unless the connection recovers. */
+  restartAtMs: number | undefined
+  /** Our candidates of this round, and how many of them were sent. */
+  candidates: string[]
+  candidatesSent: number
+  candidatesDueAtMs: number | undefined
+}
+
+function newConnection(id: number, deadlineMs: number): Connection {
+  return {
+    id,
+    round: 0,
+    offering: undefined,
+    answered: undefined,
+    met: false,
+    open: false,
+    silent: false,
+    disconnected: false,
+    deadlineMs,
+    restartAtMs: undefined,
+    candidates: [],
+    candidatesSent: 0,
+    candidatesDueAtMs: undefined,
+  }
+}
+
+/** Closed connections that are remembered. A peer can have fewer in progress, because each takes a round trip or a timeout. */
+const OVER_MAX = 8
+const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
+
+class OfferLimit {
+  /** Closed connections. Late frames must not open them again. */
+  #over: number[] = []
+  #paidUntilMs = FULL
+
+  isOver(connection: number): boolean {
+    return this.#over.includes(connection)
+  }
+
+  close(connection: number): void {
+    this.#over = [...this.#over.slice(1 - OVER_MAX), connection]
+  }
+
+  /** Returns true if the peer may start another connection now. */
+  admits(nowMs: number): boolean {
+    const paid = take(this.#paidUntilMs, RATE, 1, nowMs)
+    if (paid.ok) this.#paidUntilMs = paid.paidUntilMs
+    return paid.ok
+  }
+}
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
@@ -132,7 +289,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #create(id: number, nowMs: number): Connection {
     const connection = newConnection(id, nowMs + ATTEMPT_TIMEOUT_MS)
     this.#connection = connection
-    this.#do({ kind: 'create', connection: id })
+    this.#emit({ kind: 'create', connection: id })
     return connection
   }
 
@@ -141,7 +298,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     c.offering = { frame: undefined, resendAtMs: nowMs + SIGNAL_RESEND_MS }
     c.candidates = []
     c.candidatesSent = 0
-    this.#do({ kind: 'makeOffer', connection: c.id, round: c.round, restart })
+    this.#emit({ kind: 'makeOffer', connection: c.id, round: c.round, restart })
   }
 
   #restart(c: Connection, nowMs: number): void {
@@ -155,7 +312,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#failures = 0
     c.open = true
     this.#recovered(c)
-    this.#do({ kind: 'opened', connection: c.id })
+    this.#emit({ kind: 'opened', connection: c.id })
   }
 
   #recovered(c: Connection): void {
@@ -210,7 +367,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#destroy()
     const waitMs = delayMs * (1 + this.#config.random() / 4)
     this.#closedState = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
-    this.#do({ kind: 'failed', reason })
+    this.#emit({ kind: 'failed', reason })
   }
 
   #destroy(): void {
@@ -218,8 +375,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (c === undefined) return
     this.#connection = undefined
     this.#offers.close(c.id)
-    if (c.open) this.#do({ kind: 'lost', connection: c.id })
-    this.#do({ kind: 'destroy', connection: c.id })
+    if (c.open) this.#emit({ kind: 'lost', connection: c.id })
+    this.#emit({ kind: 'destroy', connection: c.id })
   }
 
   #wake(c: Connection | undefined, nowMs: number): void {
@@ -296,7 +453,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #send(frame: SignalFrame): void {
-    this.#do({ kind: 'signal', frame })
+    this.#emit({ kind: 'signal', frame })
   }
 
   // ---- signals from the peer ------------------------------------------------------------------------------------
@@ -311,10 +468,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
           return this.#stale()
         c.offering = undefined
         c.met = true
-        return this.#do({ kind: 'acceptAnswer', connection: c.id, sdp: frame.sdp })
+        return this.#emit({ kind: 'acceptAnswer', connection: c.id, sdp: frame.sdp })
       case 'candidates':
         if (c?.id !== frame.connection) return this.#stale()
-        return this.#do({ kind: 'addCandidates', connection: c.id, candidates: frame.candidates })
+        return this.#emit({ kind: 'addCandidates', connection: c.id, candidates: frame.candidates })
       case 'decline':
         if (c?.id !== frame.connection) return this.#stale()
         this.#destroy()
@@ -323,7 +480,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
   }
 
-  #offered(offer: DescriptionFrame<'offer'>, nowMs: number): void {
+  #offered(offer: FrameOf<'offer'>, nowMs: number): void {
     if (this.#offers.isOver(offer.connection)) return this.#stale()
     const c = this.#connection
     if (c?.id === offer.connection) return this.#offeredAgain(c, offer, nowMs)
@@ -336,13 +493,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       this.#offers.close(offer.connection)
       return this.#stale()
     }
-    if (!this.#offers.admits(nowMs)) return this.#do({ kind: 'drop', reason: 'rate-limited' })
+    if (!this.#offers.admits(nowMs)) return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     this.#destroy()
     this.#accept(this.#create(offer.connection, nowMs), offer)
   }
 
   /** Handles another offer for the same connection: a repeated one, one that crosses ours, or a restart. */
-  #offeredAgain(c: Connection, offer: DescriptionFrame<'offer'>, nowMs: number): void {
+  #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
       // The peer did not get our answer. It needs that before any newer offer of ours.
       if (c.answered.frame !== undefined) this.#send(c.answered.frame)
@@ -358,20 +515,20 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#accept(c, offer)
   }
 
-  #accept(c: Connection, offer: DescriptionFrame<'offer'>): void {
+  #accept(c: Connection, offer: FrameOf<'offer'>): void {
     c.met = true
     c.round = offer.round
     c.answered = { round: offer.round, frame: undefined }
     c.candidates = []
     c.candidatesSent = 0
-    this.#do({ kind: 'acceptOffer', connection: c.id, round: offer.round, sdp: offer.sdp })
+    this.#emit({ kind: 'acceptOffer', connection: c.id, round: offer.round, sdp: offer.sdp })
   }
 
   #stale(): void {
-    this.#do({ kind: 'drop', reason: 'stale' })
+    this.#emit({ kind: 'drop', reason: 'stale' })
   }
 
-  #do(effect: NegotiationEffect): void {
+  #emit(effect: NegotiationEffect): void {
     this.#effects.push(effect)
   }
 }
@@ -379,6 +536,6 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 /** Waits are short if the peers were connected lately, because the connection may come back at any time. */
 function retryDelayMs(failures: number, sinceOpenMs: number): number {
   return sinceOpenMs < RECOVERY_MS
-    ? Math.min(RECOVERY_RETRY_MAX_MS, RECOVERY_RETRY_MS * 2 ** failures)
-    : Math.min(ATTEMPT_RETRY_MAX_MS, ATTEMPT_RETRY_MS * 2 ** failures)
+    ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)
+    : backoffMs(failures, ATTEMPT_RETRY_MS, ATTEMPT_RETRY_MAX_MS)
 }

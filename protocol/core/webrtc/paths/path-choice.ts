@@ -1,23 +1,40 @@
 // Chooses between a working WebRTC path and the relay. A comparison pings both at the same moment, so a busy page delays both alike.
 // Pings on the relay cost money: a link sends none while it is nearly idle, or while the relay could not win. See README.md beside this file.
 
-import type { PathName } from '../../base/path.ts'
-import { silentAfterMs } from '../../link/silence.ts'
-import {
-  BULK_BYTES_PER_SECOND,
-  CHEAPER_WITHIN_MS,
-  COMPARE_AFTER_MESSAGES,
-  COMPARE_EVERY_MS,
-  COMPARE_OFTEN_MS,
-  COMPARE_SOON_MS,
-  COMPARE_TIMEOUT_MS,
-  LOSS_COMPARISONS,
-  LOSS_PERCENT_MS,
-  MOVE_GAIN,
-  MOVE_GAIN_MS,
-  MOVE_WINS,
-  RETRANSMITTED_MS,
-} from './limits.ts'
+import { NEVER } from '../../base/units.ts'
+import type { PathName } from '../../base/traffic.ts'
+import { silentAfterMs } from '../../link/round-trip.ts'
+import { KIB } from '../../base/units.ts'
+
+/** A percent of loss counts like this much round trip. */
+const LOSS_PERCENT_MS = 20
+/** A pong that is this much later than the previous one was sent twice. TCP and SCTP wait at least this long before they retransmit. */
+const RETRANSMITTED_MS = 200
+/** The loss is an average over about this many comparisons. */
+const LOSS_COMPARISONS = 32
+/** The cheaper path wins if it is at most this much slower. */
+const CHEAPER_WITHIN_MS = 20
+/** A link moves to the dearer path if that is better by this share, and by this time more than `CHEAPER_WITHIN_MS`. */
+const MOVE_GAIN = 0.2
+const MOVE_GAIN_MS = 10
+/** A link moves after the other path has won this many comparisons in a row. */
+const MOVE_WINS = 3
+/** Time between comparisons: for a new path or after a win, while a move is likely or the relay is chosen, and otherwise. */
+const COMPARE_SOON_MS = 300
+const COMPARE_OFTEN_MS = 2_000
+export const COMPARE_EVERY_MS = 30_000
+/**
+ * Unless a move is likely, a link on WebRTC compares again only after it has carried this many messages. A comparison costs two relayed messages, so probing a quiet
+ * link more often would cost more than relaying everything.
+ */
+const COMPARE_AFTER_MESSAGES = 32
+/** A missing pong counts as this round trip. */
+const COMPARE_TIMEOUT_MS = 2_000
+/**
+ * A link that carries more in a second takes WebRTC, because a room limits the bytes of its members. It compares nothing meanwhile,
+ * because pings would measure its own queue.
+ */
+const BULK_BYTES_PER_SECOND = 128 * KIB
 
 type PerPath = Record<PathName, number>
 
@@ -30,7 +47,6 @@ interface Comparison {
 }
 
 export const PATHS = ['webrtc', 'relay'] as const
-const NEVER = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
 /** The pings of `PathHealth` count up from 0. */
 const FIRST_TOKEN = 2 ** 31

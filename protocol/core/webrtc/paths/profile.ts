@@ -2,8 +2,32 @@
 // It is not on the roster: only a peer that gets our candidates gets our profile.
 
 import { utf8 } from '../../base/bytes.ts'
-import { PROFILE_BYTES_MAX } from './limits.ts'
 import { isNatType, type NatType, outlookOf } from './nat.ts'
+import { KIB } from '../../base/units.ts'
+
+/** TURN servers that a pair times. */
+const TURN_SERVERS_TIMED = 3
+/** Enough for that many servers with long names. Above: `malformed`. */
+const PROFILE_BYTES_MAX = 16 * KIB
+
+/** Returns the servers that both peers time: those with the highest sum of scores. */
+export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
+  return bySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
+}
+
+/** Returns undefined if no server answered both peers. */
+export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
+  return bySum(ownMs, peerMs)[0]
+}
+
+/** Returns the hosts that both know, the smallest sum first. The name decides a tie. */
+function bySum(own: PerServer, peer: PerServer): string[] {
+  const sumOf = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
+  return Object.keys(own)
+    .filter((host) => Object.hasOwn(peer, host))
+    .sort()
+    .sort((one, other) => sumOf(one) - sumOf(other))
+}
 
 export const PROFILE_SIGNAL = 0x46
 

@@ -3,9 +3,69 @@
 
 import { utf8 } from '../base/bytes.ts'
 import { concat, type Hash, SIZES } from '../crypto/suite.ts'
-import { BROADCAST_ROOM } from './labels.ts'
-import { SEALED_HEADER_BYTES } from './limits.ts'
-import { CLASSES, pad, unpad } from './padding.ts'
+import { BROADCAST_ROOM } from './key-chain.ts'
+import { SEALED_HEADER_BYTES, BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX } from './limits.ts'
+
+const BROADCAST_DROPS = [
+  'malformed', // wrong layout, size or padding
+  'wrong-room', // a service message for another room
+  'not-a-member', // the room does not list the sender, and did not in time
+  'no-key', // the key did not arrive in time
+  'too-much-held', // too many frames wait for keys, or for their sender to join
+  'overloaded', // frames arrive faster than they are decrypted
+  'earlier', // sent before our key begins, probably before we joined
+  'passed', // received before, or a later one was
+  'too-far', // too many broadcasts were lost before it, or it is forged
+  'unopened', // cannot be decrypted: changed, or from another sender
+  'key-erased', // its key was replaced and erased
+  'key-known', // a key that we have already
+  'unwanted', // a key request from a former member, while we have no key, or too soon after the last one
+] as const
+
+export type BroadcastDrop = (typeof BROADCAST_DROPS)[number]
+
+export type BroadcastEffect =
+  /** Send this over the encrypted link to the member, when it is open. */
+  | { readonly kind: 'toMember'; readonly member: string; readonly bytes: Uint8Array }
+  /** Send this as a broadcast frame of the room. */
+  | { readonly kind: 'toRoom'; readonly payload: Uint8Array }
+  | { readonly kind: 'deliver'; readonly from: string; readonly data: Uint8Array }
+  /** A frame or a service message of this sender was discarded. */
+  | { readonly kind: 'drop'; readonly from: string; readonly reason: BroadcastDrop }
+
+/** The smallest one holds a line of chat, or a chain key with its length. */
+export const CLASSES: readonly number[] = [
+  64,
+  128,
+  256,
+  512,
+  1_024,
+  2_048,
+  4_096,
+  8_192,
+  16_384,
+  32_768,
+  PADDED_BYTES_MAX,
+]
+
+/** Accepts up to BROADCAST_BYTES_MAX bytes. */
+export function pad(bytes: Uint8Array): Uint8Array {
+  const size = CLASSES.find((least) => least >= bytes.length + LENGTH_BYTES)
+  if (size === undefined) throw new RangeError(`at most ${BROADCAST_BYTES_MAX} bytes can be padded`)
+  const padded = new Uint8Array(size)
+  new DataView(padded.buffer).setUint16(0, bytes.length)
+  padded.set(bytes, LENGTH_BYTES)
+  return padded
+}
+
+/** Returns undefined if the padding is not exactly what `pad` makes. */
+export function unpad(padded: Uint8Array): Uint8Array | undefined {
+  if (!CLASSES.includes(padded.length)) return undefined
+  const length = new DataView(padded.buffer, padded.byteOffset).getUint16(0)
+  const end = length + LENGTH_BYTES
+  if (CLASSES.find((least) => least >= end) !== padded.length) return undefined
+  return padded.subarray(end).every((byte) => byte === 0) ? padded.slice(LENGTH_BYTES, end) : undefined
+}
 
 /** Numbers are never reused, and differ from those of unencrypted data. */
 export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag

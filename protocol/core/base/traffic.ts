@@ -1,0 +1,8 @@
+// Names for the kinds of traffic, and for the paths that it can take.
+
+/** When a feature limits the bandwidth, each kind of traffic gets its own share. */
+export const SHARES = ['bulk', 'live', 'consensus', 'telemetry', 'control'] as const
+export type Share = (typeof SHARES)[number]
+
+/** `webrtc` stands for every direct path. Between Node peers, that may be TCP. */
+export type PathName = 'webrtc' | 'relay'
