@@ -7,7 +7,7 @@ import type { Initiator } from '../../protocol/core/session/handshake/initiator.
 import type { Responder } from '../../protocol/core/session/handshake/responder.ts'
 import type { Session } from '../../protocol/core/session/handshake/session.ts'
 import { RecordLayer } from '../../protocol/core/session/records/record-layer.ts'
-import { dial, identityNo, listen, NOW } from '../../test/core/handshake/peer-pair.ts'
+import { dial, identityNo, listen, NOW } from '../../test/core/session/handshake/peer-pair.ts'
 
 /** Each operation is a row of the result: the work of one side from beginning to end. */
 export const OPERATIONS = ['initiator', 'responder', 'seal-1k', 'open-1k', 'seal-32k', 'open-32k'] as const

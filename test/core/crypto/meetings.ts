@@ -6,7 +6,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Session } from '../../../protocol/core/session/handshake/session.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
-import { DTLS, dial, identityNo, listen, meet, NOW } from '../handshake/peer-pair.ts'
+import { DTLS, dial, identityNo, listen, meet, NOW } from '../session/handshake/peer-pair.ts'
 import type { Findings } from './findings.ts'
 
 /** Connects two peers. `one` dials. */

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { knowsAllDeparted } from '../../../protocol/core/room/departures.ts'
 import type { WelcomeFrame } from '../../../protocol/core/wire/frames.ts'
-import { Person, Room } from './members.ts'
+import { Person, Room } from './server/members.ts'
 
 const welcomeOf = (person: Person) => person.hears('welcome').at(-1) as WelcomeFrame
 

@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { isInTree, treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
-import { flipped } from '../../core/handshake/peer-pair.ts'
+import { flipped } from '../../core/session/handshake/peer-pair.ts'
 
 const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
   const hash = createHash('sha256')

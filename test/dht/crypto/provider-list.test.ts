@@ -22,7 +22,7 @@ import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
 import { encodeHead, encodeList, signedBytesOfList } from '../../../protocol/dht/records/provider-list.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, identityNo, patched } from '../../core/handshake/peer-pair.ts'
+import { flipped, identityNo, patched } from '../../core/session/handshake/peer-pair.ts'
 
 const NOW = 1_800_000_000_000
 const HOW: ProviderListOptions = { createdMs: NOW, ttlSeconds: 86_400, region: 'weur' }

@@ -8,7 +8,7 @@ import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
 import { unpackSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, patched } from '../../core/handshake/peer-pair.ts'
+import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { acquainted, Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
 
 let suite: Suite

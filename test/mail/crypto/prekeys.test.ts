@@ -28,7 +28,7 @@ import {
   MAIL_SIGNED_RETAINED_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { flipped, patched } from '../../core/handshake/peer-pair.ts'
+import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
 
 let suite: Suite

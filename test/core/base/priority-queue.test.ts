@@ -1,0 +1,64 @@
+// A queue with weighted priorities. Each priority gets its share, and the order within a priority
+// is kept.
+
+import { describe, expect, it } from 'vitest'
+import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
+
+interface Item {
+  readonly priority: Priority
+  readonly n: number
+}
+
+function filled(each: number): PriorityQueue<Item> {
+  const queue = new PriorityQueue<Item>()
+  for (let n = 0; n < each; n++) for (const priority of PRIORITIES) queue.push({ priority, n })
+  return queue
+}
+
+describe('priority queue', () => {
+  it('priority queue: serves the priorities 4 : 2 : 1 : 0.5 while all wait', () => {
+    const queue = filled(1_000)
+    const served: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
+    for (let i = 0; i < 150; i++) served[queue.shift()?.priority as Priority]++
+    expect(served).toEqual({ critical: 80, high: 40, normal: 20, low: 10 })
+  })
+
+  it('priority queue: keeps the order within each priority, and serves everything', () => {
+    const queue = filled(50)
+    const seen = new Map<Priority, number[]>()
+    for (let item = queue.shift(); item !== undefined; item = queue.shift()) {
+      seen.set(item.priority, [...(seen.get(item.priority) ?? []), item.n])
+    }
+    for (const priority of PRIORITIES)
+      expect(seen.get(priority)).toEqual(Array.from({ length: 50 }, (_, n) => n))
+    expect(queue.length).toBe(0)
+  })
+
+  it('priority queue: an empty priority does not save up its share', () => {
+    const queue = new PriorityQueue<Item>()
+    for (let n = 0; n < 1_000; n++) queue.push({ priority: 'critical', n })
+    for (let n = 0; n < 500; n++) queue.shift()
+    for (let n = 0; n < 100; n++) queue.push({ priority: 'low', n })
+    const next = Array.from({ length: 18 }, () => queue.shift()?.priority)
+    expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
+  })
+
+  it('priority queue: the item that first() returned stays first', () => {
+    const queue = new PriorityQueue<Item>()
+    queue.push({ priority: 'low', n: 0 })
+    expect(queue.first()).toEqual({ priority: 'low', n: 0 })
+    queue.push({ priority: 'critical', n: 1 })
+    expect(queue.shift()).toEqual({ priority: 'low', n: 0 })
+    expect(queue.shift()).toEqual({ priority: 'critical', n: 1 })
+  })
+
+  it('priority queue: retain() removes exactly the items that do not match', () => {
+    const queue = filled(3)
+    queue.first()
+    queue.retain(({ n }) => n !== 0)
+    expect(queue.length).toBe(8)
+    expect([...queue].every(({ n }) => n > 0)).toBe(true)
+    queue.clear()
+    expect(queue.shift()).toBeUndefined()
+  })
+})

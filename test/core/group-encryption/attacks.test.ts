@@ -1,0 +1,366 @@
+// Attacks on broadcasts by the edge, by members, and by new or former members: reading, forging,
+// changing, repeating and withholding. Random bytes cause no exception.
+
+import fc from 'fast-check'
+import { beforeAll, describe, expect, it } from 'vitest'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/frames.ts'
+import { BROADCAST_ANSWER_AGAIN_MS } from '../../../protocol/core/group-encryption/sender.ts'
+import { BROADCAST_STEPS_MAX, BROADCAST_STEPS_MIN, ReceiverChain, SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import { SEALED_HEADER_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
+import { suiteOf } from '../crypto/suites.ts'
+import { flipped } from '../session/handshake/peer-pair.ts'
+import {
+  carry,
+  carryFrames,
+  carryService,
+  company,
+  idBytes,
+  idOf,
+  joins,
+  leaves,
+  Member,
+  PLACE,
+} from './members.ts'
+
+let suite: Suite
+beforeAll(async () => {
+  suite = await suiteOf('pure')
+})
+
+type Six = [Member, Member, Member, Member, Member, Member]
+const six = async () => (await company(suite, 6)) as Six
+const first = (frames: readonly Uint8Array[]) => frames[0] as Uint8Array
+
+/** Returns a broadcast from Alice. Bob has its key. */
+async function sealedHello(): Promise<{ readonly members: Six; readonly frame: Uint8Array }> {
+  const members = await six()
+  const [alice] = members
+  await alice.says('hello')
+  await carryService(alice, members)
+  return { members, frame: first(alice.frames) }
+}
+
+describe('new member', () => {
+  it('broadcast: a new member cannot decrypt earlier broadcasts, even with all frames and the keys it gets', async () => {
+    const members = await six()
+    const [alice, bob] = members
+    const saw: Uint8Array[] = []
+    for (const number of ['1', '2', '3']) await alice.says(number)
+    saw.push(...alice.frames)
+    await carry(alice, members)
+    const grace = await Member.of(suite, 7)
+    for (const frame of saw) await grace.hears(alice.id, frame)
+    await joins(grace, members)
+    for (const frame of saw) await grace.hears(alice.id, frame)
+    await alice.says('4')
+    saw.push(...alice.frames)
+    await carry(alice, [bob, grace])
+    for (const frame of saw) await grace.hears(alice.id, frame)
+    expect(grace.said).toEqual(['4'])
+    expect(new Set(grace.drops)).toEqual(new Set(['not-a-member', 'earlier', 'passed']))
+    expect(bob.said).toEqual(['1', '2', '3', '4'])
+  })
+
+  it('broadcast: a new member that asks for a key gets the current one, not an earlier one', async () => {
+    const members = await six()
+    const [alice] = members
+    await alice.says('before')
+    const grace = await Member.of(suite, 7)
+    await joins(grace, members)
+    const before = first(alice.frames)
+    const id = before.slice(1, 9)
+    const tag = fromBase64url(grace.sealed.tag) as Uint8Array
+    await alice.reads(grace.id, writeService(tag, 'want', { id, counter: 0 }, new Uint8Array()))
+    await carryService(alice, [grace])
+    await grace.hears(alice.id, before)
+    expect([grace.said, grace.drops]).toEqual([[], ['earlier']])
+  })
+})
+
+describe('former member', () => {
+  it('broadcast: a former member cannot decrypt later broadcasts, even with all frames', async () => {
+    const members = (await company(suite, 8)) as Six
+    const [alice, bob, , , , frank] = members
+    await alice.says('1')
+    await carry(alice, members)
+    await leaves(frank, members)
+    for (const number of ['2', '3']) await alice.says(number)
+    expect(alice.service.map(({ to }) => to)).not.toContain(frank.id)
+    await carry(alice, members)
+    await frank.waits(5_000)
+    await carryService(frank, members)
+    await carryService(alice, members)
+    expect([frank.said, bob.said]).toEqual([['1'], ['1', '2', '3']])
+    expect(alice.drops).toEqual(['unwanted'])
+  })
+
+  it('broadcast: a former member that got its key only by asking cannot decrypt later broadcasts', async () => {
+    const members = await six()
+    const [alice] = members
+    await alice.says('before')
+    const grace = await Member.of(suite, 7)
+    await joins(grace, members)
+    await carry(alice, [grace])
+    await grace.waits(5_000)
+    await carryService(grace, [alice])
+    expect(alice.service.map(({ to }) => to)).toEqual([grace.id])
+    await leaves(grace, members)
+    await alice.says('after')
+    await carry(alice, [grace])
+    expect(grace.said).toEqual([])
+  })
+
+  it('broadcast: a member that returns decrypts broadcasts from then on', async () => {
+    const members = (await company(suite, 8)) as Six
+    const [alice, , , , , frank] = members
+    await alice.says('1')
+    await leaves(frank, members)
+    await alice.says('2')
+    await joins(
+      frank,
+      members.filter((member) => member !== frank),
+    )
+    await alice.says('3')
+    await carry(alice, members)
+    expect(frank.said).toEqual(['1', '3'])
+  })
+})
+
+describe('the edge', () => {
+  it('broadcast: is dropped if the edge changes any bit', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob] = members
+    for (let bit = 0; bit < frame.length * 8; bit++) await bob.hears(alice.id, flipped(frame, bit))
+    expect(bob.said).toEqual([])
+    // A changed type is malformed. A changed key id waits for a key that never comes. A changed
+    // counter is too far ahead or selects the wrong key. All other changes fail authentication.
+    await bob.waits(60_000)
+    expect(bob.drops.length).toBe(frame.length * 8)
+    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'no-key', 'too-far', 'unopened']))
+    await bob.hears(alice.id, frame)
+    expect(bob.said).toEqual(['hello'])
+  })
+
+  it('broadcast: is dropped if the edge shortens or extends it', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob] = members
+    for (let length = 0; length < frame.length; length++) await bob.hears(alice.id, frame.subarray(0, length))
+    await bob.hears(alice.id, Uint8Array.of(...frame, 0))
+    await bob.hears(alice.id, Uint8Array.of(...frame, ...new Uint8Array(64)))
+    expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'unopened']))
+    await bob.hears(alice.id, frame)
+    expect(bob.said).toEqual(['hello'])
+  })
+
+  it('broadcast: is delivered once, even if the edge repeats it', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob] = members
+    for (let time = 0; time < 3; time++) await bob.hears(alice.id, frame)
+    expect([bob.said, bob.drops]).toEqual([['hello'], ['passed', 'passed']])
+  })
+
+  it('broadcast: is dropped if the edge names another sender', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob, carol] = members
+    await carol.says('mine')
+    await carry(carol, [bob])
+    for (const other of [carol.id, idOf(99), bob.id]) await bob.hears(other, frame)
+    await bob.waits(60_000)
+    expect([bob.said, bob.drops]).toEqual([['mine'], ['not-a-member', 'not-a-member', 'no-key']])
+    await bob.hears(alice.id, frame)
+    expect(bob.said).toEqual(['mine', 'hello'])
+  })
+
+  it.each([
+    { ...PLACE, room: 'other' },
+    { ...PLACE, network: 'other' },
+    { network: 'demol', room: 'obby' },
+  ])('broadcast: cannot be moved to $network/$room, even if its key is known there', async (place) => {
+    const members = await six()
+    const [alice] = members
+    await alice.says('hello')
+    const bob = await Member.of(suite, 2, place)
+    await bob.sees(alice.id)
+    const key = first(alice.service.map(({ bytes }) => bytes))
+    const moved = key.slice()
+    moved.set(fromBase64url(bob.sealed.tag) as Uint8Array, 1)
+    for (const given of [key, moved]) await bob.reads(alice.id, given)
+    await bob.hears(alice.id, first(alice.frames))
+    expect([bob.said, bob.drops]).toEqual([[], ['wrong-room', 'unopened']])
+    const here = await Member.of(suite, 2)
+    await here.sees(alice.id)
+    await here.reads(alice.id, key)
+    await here.hears(alice.id, first(alice.frames))
+    expect(here.said).toEqual(['hello'])
+  })
+
+  it('broadcast: forged counters cost the receiver a limited number of hashes', async () => {
+    let hashes = 0
+    const expand: Suite['hash']['expand'] = (key, info, length) => {
+      hashes++
+      return suite.hash.expand(key, info, length)
+    }
+    const counting = { ...suite, hash: { ...suite.hash, expand } }
+    const key = () => new Uint8Array(32).fill(5)
+    const id = new Uint8Array(8)
+    const sealed = new Uint8Array(80)
+    const chain = new ReceiverChain(counting, { id, counter: 7 }, key())
+    const forge = (ahead: number) => chain.open(utf8(''), { id, counter: 7 + ahead, sealed })
+    expect(await forge(BROADCAST_STEPS_MAX + 1)).toBe('too-far')
+    expect(hashes).toBe(0)
+    expect(await forge(BROADCAST_STEPS_MAX)).toBe('unopened')
+    expect(hashes).toBe(BROADCAST_STEPS_MAX + 1)
+    expect(await forge(BROADCAST_STEPS_MAX)).toBe('too-far')
+    for (let reach = BROADCAST_STEPS_MAX / 2; reach >= BROADCAST_STEPS_MIN; reach /= 2)
+      expect(await forge(reach)).toBe('unopened')
+    hashes = 0
+    for (let ahead = 0; ahead <= BROADCAST_STEPS_MAX; ahead++) await forge(ahead)
+    expect(hashes).toBe(45) // 0 to 8 steps, and one message key each time
+  })
+
+  it('broadcast: a valid frame restores the step limit that forgeries lowered', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob] = members
+    for (let time = 0; time < 8; time++) await bob.hears(alice.id, flipped(frame, 300))
+    await bob.hears(alice.id, frame)
+    for (let i = 0; i < BROADCAST_STEPS_MAX; i++) await alice.says('lost')
+    await alice.says('heard')
+    await bob.hears(alice.id, alice.frames.at(-1) as Uint8Array)
+    expect(bob.said).toEqual(['hello', 'heard'])
+  })
+
+  it('broadcast: its length shows only a size class', async () => {
+    const sizes = [0, 1, 62, 63, 126, 127, 500, 1_022, 4_000, 40_000]
+    const [alice] = await six()
+    for (const size of sizes) await alice.says(new Uint8Array(size))
+    const room = alice.frames.map((frame) => frame.length - SEALED_HEADER_BYTES - 16)
+    expect(room).toEqual([64, 64, 64, 128, 128, 256, 512, 1_024, 4_096, 65_501])
+    expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([64, 64, 64, 64, 64])
+  })
+
+  it('broadcast: equal messages have different ciphertexts', async () => {
+    const [alice] = await six()
+    for (let time = 0; time < 20; time++) await alice.says('the same')
+    const bodies = alice.frames.map((frame) => String(frame.subarray(SEALED_HEADER_BYTES)))
+    expect(new Set(bodies).size).toBe(20)
+  })
+})
+
+describe('member', () => {
+  it('broadcast: a member cannot send the broadcast of another member as its own', async () => {
+    const members = await six()
+    const [alice, bob, mallory] = members
+    await alice.says('hello')
+    const given = alice.service.find(({ to }) => to === mallory.id)?.bytes as Uint8Array
+    await bob.reads(mallory.id, given)
+    await bob.hears(mallory.id, first(alice.frames))
+    expect([bob.said, bob.drops]).toEqual([[], ['unopened']])
+    await carry(alice, [bob])
+    expect(bob.said).toEqual(['hello'])
+  })
+
+  it('broadcast: a known key cannot be replaced, by its owner or by another member', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob, mallory] = members
+    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
+    const id = frame.slice(1, 9)
+    const fake = writeService(tag, 'key', { id, counter: 0 }, new Uint8Array(32).fill(9))
+    await bob.reads(mallory.id, fake)
+    await bob.reads(alice.id, fake)
+    await bob.hears(alice.id, frame)
+    expect([bob.said, bob.drops]).toEqual([['hello'], ['key-known']])
+  })
+
+  // README.md documents this limit of the protocol. Change both together.
+  it('broadcast: a member that has the key can forge broadcasts with the help of the edge', async () => {
+    const members = await six()
+    const [alice, bob] = members
+    await alice.says('hello')
+    const chain = new SenderChain(suite, 0)
+    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
+    await bob.reads(alice.id, writeService(tag, 'key', chain.position, chain.key))
+    const position = chain.position
+    const aad = Uint8Array.of(0xb1, ...tag, ...idBytes(1), ...position.id, 0, 0, 0, 0)
+    const padded = new Uint8Array(64)
+    padded.set([0, 6, ...utf8('forged')])
+    await bob.hears(alice.id, writeFrame(position, await chain.seal(aad, padded)))
+    expect(bob.said).toEqual(['forged'])
+  })
+
+  it('broadcast: is dropped if its padding is invalid', async () => {
+    const [alice, bob] = await six()
+    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
+    for (const spoil of [
+      [0, 5, 1, 1, 1, 1, 1, 1],
+      [0, 63],
+      [255, 255],
+    ]) {
+      const chain = new SenderChain(suite, 0)
+      await bob.reads(alice.id, writeService(tag, 'key', chain.position, chain.key))
+      const position = chain.position
+      const aad = Uint8Array.of(0xb1, ...tag, ...idBytes(1), ...position.id, 0, 0, 0, 0)
+      const padded = new Uint8Array(64)
+      padded.set(spoil)
+      await bob.hears(alice.id, writeFrame(position, await chain.seal(aad, padded)))
+    }
+    expect([bob.said, bob.drops]).toEqual([[], ['malformed', 'malformed', 'malformed']])
+  })
+
+  it('broadcast: a member that floods the sender with key requests gets one answer a second', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob, mallory] = members
+    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
+    const want = writeService(tag, 'want', { id: frame.slice(1, 9), counter: 0 })
+    for (let request = 0; request < 30; request++) {
+      await alice.reads(mallory.id, want)
+      await alice.waits(BROADCAST_ANSWER_AGAIN_MS / 10)
+    }
+    await alice.reads(bob.id, want)
+    expect(alice.service.map(({ to }) => to)).toEqual([mallory.id, mallory.id, mallory.id, bob.id])
+    expect(alice.drops).toEqual(Array(27).fill('unwanted'))
+  })
+})
+
+describe('random bytes', () => {
+  it('broadcast: random bytes from any sender cause no exception', async () => {
+    const { members, frame } = await sealedHello()
+    const [alice, bob] = members
+    const tag = fromBase64url(bob.sealed.tag) as Uint8Array
+    const header = fc.constantFrom(...Object.values(SERVICE)).map((type) => Uint8Array.of(type, ...tag))
+    const service = fc
+      .tuple(
+        header,
+        fc.uint8Array({ minLength: 12, maxLength: 12 }),
+        fc.constantFrom(64, 128),
+        fc.uint8Array(),
+      )
+      .map(([head, position, size, body]) => {
+        const padded = new Uint8Array(size)
+        padded.set([0, body.length % 62, ...body.subarray(0, body.length % 62)])
+        return Uint8Array.of(...head, ...position, ...padded)
+      })
+    const sealed = fc
+      .tuple(fc.nat(2 * BROADCAST_STEPS_MAX), fc.uint8Array({ minLength: 80, maxLength: 80 }))
+      .map(([counter, body]) => writeFrame({ id: frame.slice(1, 9), counter }, body))
+    const sender = fc.constantFrom(alice.id, bob.id, idOf(77))
+    await fc.assert(
+      fc.asyncProperty(
+        sender,
+        fc.oneof(fc.uint8Array({ maxLength: 200 }), service, sealed),
+        async (from, bytes) => {
+          await bob.hears(from, bytes)
+          await bob.reads(from, bytes)
+          await bob.waits(50)
+        },
+      ),
+      { numRuns: 500 },
+    )
+    expect(bob.said.filter((said) => said === 'hello')).toEqual([])
+    const carol = members[2]
+    await carryFrames(alice, [carol])
+    expect(carol.said).toEqual(['hello'])
+  })
+})

@@ -1,0 +1,91 @@
+// The encryption of stored entries. Node’s crypto computes the documented layout a second time.
+// Changed entries must not open.
+
+import { createDecipheriv, createHmac } from 'node:crypto'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
+import {
+  decodeEntry,
+  encodeEntry,
+  entryEncryption,
+} from '../../../../protocol/core/identity/storage/entry-encryption.ts'
+import { fixedSuite } from '../../crypto/golden.ts'
+
+const keeping = { subtle: crypto.subtle as unknown as Subtle, suite: fixedSuite('storage') }
+const KEY = Uint8Array.from({ length: 32 }, (_, i) => i)
+const OTHER_KEY = new Uint8Array(32).fill(1)
+const utf8 = (text: string) => new TextEncoder().encode(text)
+
+/** HKDF-Expand for at most 32 bytes is one HMAC. */
+const expanded = (label: string) => createHmac('sha256', KEY).update(label).update(Uint8Array.of(1)).digest()
+const hidden = (path: string) =>
+  `1${createHmac('sha256', expanded('waypost/1 stored places')).update(path).digest().subarray(0, 16).toString('base64url')}`
+
+describe('place of a key', () => {
+  it('place of a key: follows the documented layout', async () => {
+    const { placeOf } = await entryEncryption(keeping, KEY)
+    expect(await placeOf('outbox/carol/17')).toBe(
+      `${hidden('outbox')}/${hidden('outbox/carol')}/00000000000000017`,
+    )
+    expect(await placeOf('outbox/')).toBe(`${hidden('outbox')}/`)
+    expect(await placeOf('017')).toBe(hidden('017'))
+    expect(await placeOf('')).toBe('')
+  })
+
+  it('place of a key: differs for each key, and for each encryption key', async () => {
+    const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
+    const key = fc
+      .string({ unit: 'grapheme', minLength: 1, maxLength: 20 })
+      .filter((text) => !text.endsWith('/'))
+    await fc.assert(
+      fc.asyncProperty(key, key, async (a, b) => {
+        expect((await one.placeOf(a)) === (await one.placeOf(b))).toBe(a === b)
+        if (!/^[\d/]*$/.test(a)) expect(await other.placeOf(a)).not.toBe(await one.placeOf(a))
+      }),
+      { numRuns: 100 },
+    )
+  })
+
+  it('place of a key: keeps the order of numbers', async () => {
+    const { placeOf } = await entryEncryption(keeping, KEY)
+    await fc.assert(
+      fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
+        expect((await placeOf(`log/${a}`)) < (await placeOf(`log/${b}`))).toBe(a < b)
+      }),
+      { numRuns: 100 },
+    )
+  })
+})
+
+describe('stored entry', () => {
+  it('stored entry: follows the documented layout', async () => {
+    const { placeOf, seal } = await entryEncryption(keeping, KEY)
+    const place = await placeOf('a')
+    const sealed = await seal(place, encodeEntry('a', utf8('value')))
+    const cipher = createDecipheriv(
+      'aes-256-gcm',
+      expanded('waypost/1 stored values'),
+      sealed.subarray(0, 12),
+    )
+    cipher.setAAD(utf8(place)).setAuthTag(sealed.subarray(-16))
+    const entry = Buffer.concat([cipher.update(sealed.subarray(12, -16)), cipher.final()])
+    expect(entry).toEqual(Buffer.from('\u0000\u0001avalue'))
+    expect(decodeEntry(entry)).toEqual(['a', Buffer.from('value')])
+  })
+
+  it('stored entry: opens only in its place, with its key, and unchanged', async () => {
+    const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
+    const place = await one.placeOf('a')
+    const sealed = await one.seal(place, utf8('entry'))
+    expect(await one.open(place, sealed)).toEqual(utf8('entry'))
+    expect(await one.open(await one.placeOf('b'), sealed)).toBeUndefined()
+    expect(await other.open(place, sealed)).toBeUndefined()
+    expect(await one.seal(place, utf8('entry'))).not.toEqual(sealed)
+    for (let at = 0; at < sealed.length; at++) {
+      const changed = sealed.map((byte, i) => (i === at ? byte ^ 1 : byte))
+      expect(await one.open(place, changed)).toBeUndefined()
+      expect(await one.open(place, sealed.subarray(0, at))).toBeUndefined()
+    }
+  })
+})

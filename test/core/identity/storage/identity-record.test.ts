@@ -1,0 +1,194 @@
+// The identity record on a device, and the backup. Both open only with the right key or passphrase,
+// and only if no byte has changed.
+
+import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
+import { describe, expect, it, vi } from 'vitest'
+import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { passphraseKey } from '../../../../protocol/core/crypto/passphrase-key.ts'
+import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
+import { makeBackup, openBackup } from '../../../../protocol/core/identity/storage/backup.ts'
+import {
+  type IdentityMetadata,
+  newSecrets,
+  openSecrets,
+  sealedBytes,
+  sealSecrets,
+} from '../../../../protocol/core/identity/storage/identity-record.ts'
+import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX, lockBox, type StorageCrypto, unlockBox } from '../../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import { fixedSuite } from '../../crypto/golden.ts'
+
+const subtle = crypto.subtle as unknown as Subtle
+const keepingOf = (name: string): StorageCrypto => ({ subtle, suite: fixedSuite(name) })
+const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i)
+
+const deviceKey = () =>
+  subtle.importKey('raw', new Uint8Array(32).fill(7), { name: 'AES-GCM' }, false, ['encrypt', 'decrypt'])
+
+function flipped(bytes: Uint8Array, at: number): Uint8Array {
+  const copy = bytes.slice()
+  copy[at] = (copy[at] as number) ^ 1
+  return copy
+}
+
+describe('passphrase', () => {
+  it('passphrase: gives the same key as PBKDF2 in Node', async () => {
+    const salt = new Uint8Array(16).fill(1)
+    const elsewhere = pbkdf2Sync('correct horse', salt, 1_000, 32, 'sha256')
+    expect(await passphraseKey(subtle, 'correct horse', salt, 1_000)).toEqual(new Uint8Array(elsewhere))
+  })
+
+  it('passphrase: gives the same key in each Unicode form', async () => {
+    const salt = new Uint8Array(16)
+    const key = await passphraseKey(subtle, 'caf\u00e9', salt, 10)
+    expect(await passphraseKey(subtle, 'cafe\u0301', salt, 10)).toEqual(key)
+    expect(await passphraseKey(subtle, 'cafe', salt, 10)).not.toEqual(key)
+  })
+})
+
+describe('locked box', () => {
+  const keeping = keepingOf('box')
+  const about = utf8('about')
+  const secret = utf8('secret')
+
+  it('locked box: opens only with its passphrase and its context', async () => {
+    const box = await lockBox(keeping, 'open', about, secret, 10)
+    expect(await unlockBox(keeping, 'open', about, box)).toEqual(secret)
+    expect(await unlockBox(keeping, 'opem', about, box)).toBeUndefined()
+    expect(await unlockBox(keeping, 'open', utf8('others'), box)).toBeUndefined()
+  })
+
+  it('locked box: does not open if it was changed or truncated', async () => {
+    const box = await lockBox(keeping, 'open', about, secret, 10)
+    // Skips the two high bytes of the round count. Changing them would only add thousands or
+    // millions of rounds.
+    for (let at = 2; at < box.length; at++) {
+      expect(await unlockBox(keeping, 'open', about, flipped(box, at)), `byte ${at}`).toBeUndefined()
+    }
+    for (let length = 0; length < box.length; length++) {
+      expect(await unlockBox(keeping, 'open', about, box.subarray(0, length))).toBeUndefined()
+    }
+  })
+
+  it('locked box: refuses a round count of zero or above the maximum, without computing it', async () => {
+    const box = await lockBox(keeping, 'open', about, secret, 10)
+    const view = new DataView(box.buffer, box.byteOffset)
+    for (const rounds of [0, PASSPHRASE_ROUNDS_MAX + 1, 0xffff_ffff]) {
+      view.setUint32(0, rounds)
+      using derive = vi.spyOn(crypto.subtle, 'deriveBits')
+      expect(await unlockBox(keeping, 'open', about, box)).toBeUndefined()
+      expect(derive).not.toHaveBeenCalled()
+    }
+  })
+})
+
+const GOLDEN =
+  'waypost-backup-1-AAknwEe-vWflXR7pA1elziKycDHlWFVk7WkCpphpFbAQo20qfZgxP-A5PrxbIzqX_Y1aErPjpnCrg-JVJRvBMv4-Tndx28bV'
+
+describe('backup', () => {
+  const keeping = keepingOf('backup')
+
+  it('backup: has its golden text for this seed, passphrase and salt', async () => {
+    expect(await makeBackup(keepingOf('golden'), ROOT, 'correct horse')).toBe(GOLDEN)
+  })
+
+  it('backup: opens with Node’s crypto, as documented', () => {
+    const bytes = Buffer.from(GOLDEN.slice('waypost-backup-1-'.length), 'base64url')
+    const label = Buffer.from('waypost/1 identity backup')
+    const box = bytes.subarray(0, 68)
+    expect(bytes.subarray(68)).toEqual(createHash('sha256').update(label).update(box).digest().subarray(0, 4))
+    const key = pbkdf2Sync('correct horse', box.subarray(4, 20), box.readUInt32BE(0), 32, 'sha256')
+    const opening = createDecipheriv('chacha20-poly1305', key, Buffer.alloc(12), { authTagLength: 16 })
+    opening.setAAD(label, { plaintextLength: 32 })
+    opening.setAuthTag(box.subarray(52))
+    expect(new Uint8Array(Buffer.concat([opening.update(box.subarray(20, 52)), opening.final()]))).toEqual(
+      ROOT,
+    )
+  })
+
+  it('backup: states the number of rounds for its passphrase', async () => {
+    const text = await makeBackup(keeping, ROOT, 'p')
+    const bytes = Buffer.from(text.replace('waypost-backup-1-', ''), 'base64url')
+    expect(bytes.readUInt32BE(0)).toBe(PASSPHRASE_ROUNDS)
+  })
+
+  it('backup: returns the seed, even if an email wrapped its lines', async () => {
+    const text = await makeBackup(keeping, ROOT, 'correct horse')
+    expect(await openBackup(keeping, text, 'correct horse')).toEqual(ROOT)
+    const wrapped = ` ${text.match(/.{1,40}/g)?.join('\r\n')}\n`
+    expect(await openBackup(keeping, wrapped, 'correct horse')).toEqual(ROOT)
+  })
+
+  it('backup: distinguishes a wrong passphrase, a damaged text and a later version', async () => {
+    const text = await makeBackup(keeping, ROOT, 'correct horse')
+    expect(await openBackup(keeping, text, 'Correct horse')).toBe('wrong-passphrase')
+    expect(await openBackup(keeping, text.replace('-1-', '-2-'), 'correct horse')).toBe('newer')
+    const damaged = [
+      '',
+      'hello',
+      'waypost-backup-1-',
+      text.slice(1),
+      text.slice(0, -1),
+      `${text}A`,
+      text.toUpperCase(),
+      text.slice(0, 30) + text.slice(31),
+    ]
+    for (const each of damaged) expect(await openBackup(keeping, each, 'correct horse'), each).toBe('damaged')
+    for (let at = 17; at < text.length; at++) {
+      const other = text.slice(0, at) + (text[at] === 'A' ? 'B' : 'A') + text.slice(at + 1)
+      expect(await openBackup(keeping, other, 'correct horse'), other).toBe('damaged')
+    }
+  })
+
+  it('backup: has another text each time, even for the same seed', async () => {
+    expect(await makeBackup(keeping, ROOT, 'p')).not.toBe(await makeBackup(keeping, ROOT, 'p'))
+  })
+})
+
+describe('identity record', () => {
+  const keeping = keepingOf('kept')
+  const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
+  const locked: IdentityMetadata = { ...about, locked: true }
+
+  it('identity record: opens with the key of the device', async () => {
+    const secrets = newSecrets(keeping.suite.random, ROOT)
+    const key = await deviceKey()
+    const sealed = await sealSecrets(keeping, key, about, secrets, undefined)
+    expect(sealed.length).toBe(sealedBytes(false))
+    expect(await openSecrets(keeping, key, about, sealed, undefined)).toEqual({ ...secrets, root: ROOT })
+    const other = await subtle.importKey('raw', ROOT, { name: 'AES-GCM' }, false, ['decrypt'])
+    expect(await openSecrets(keeping, other, about, sealed, undefined)).toBe('damaged')
+  })
+
+  it('locked identity record: also needs the passphrase', async () => {
+    const secrets = newSecrets(keeping.suite.random)
+    const key = await deviceKey()
+    const sealed = await sealSecrets(keeping, key, locked, secrets, 'open')
+    expect(sealed.length).toBe(sealedBytes(true))
+    expect(await openSecrets(keeping, key, locked, sealed, undefined)).toBe('locked')
+    expect(await openSecrets(keeping, key, locked, sealed, 'opem')).toBe('wrong-passphrase')
+    expect(await openSecrets(keeping, key, locked, sealed, 'open')).toEqual(secrets)
+  })
+
+  it('unlocked identity record: refuses a passphrase', async () => {
+    const key = await deviceKey()
+    const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
+    expect(await openSecrets(keeping, key, about, sealed, 'open')).toBe('wrong-passphrase')
+  })
+
+  it('identity record: does not open with another name or id, or if any bit changed', async () => {
+    const key = await deviceKey()
+    const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
+    const others: readonly IdentityMetadata[] = [
+      { ...about, name: 'bob' },
+      { ...about, id: new Uint8Array(32) },
+      { ...about, locked: true },
+    ]
+    for (const other of others) {
+      expect(await openSecrets(keeping, key, other, sealed, undefined)).toBe('damaged')
+    }
+    for (let at = 0; at < sealed.length; at++) {
+      expect(await openSecrets(keeping, key, about, flipped(sealed, at), undefined)).toBe('damaged')
+    }
+    expect(await openSecrets(keeping, key, about, sealed.subarray(1), undefined)).toBe('damaged')
+  })
+})

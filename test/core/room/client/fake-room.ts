@@ -1,0 +1,123 @@
+// One client in one room, with a simulated room. The room can send anything, and records what the
+// checks of the machine’s invariants need.
+
+import { RoomClientMachine, type RoomClientConfig, type RoomClientEffect, type RoomClientInput } from '../../../../protocol/core/room/client/machine.ts'
+import { framesOf } from '../../../../protocol/core/wire/batch.ts'
+import { decode, encode, type Frame, type RosterMember, type WelcomeFrame } from '../../../../protocol/core/wire/frames.ts'
+import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
+import { KeptSocketScene } from '../../reconnecting-socket/fake-edge.ts'
+
+export const WELCOME: WelcomeFrame = {
+  kind: 'welcome',
+  version: 1,
+  resumed: false,
+  greeted: false,
+  address: 0x0001_0101,
+  keepAliveMs: 10_000,
+  presenceTimeoutMs: 30_000,
+  peersMax: 1_000,
+  tokensPerSecond: 100,
+  tokensBurst: 200,
+  bytesPerSecond: 4 * 2 ** 20,
+  bytesBurst: 8 * 2 ** 20,
+  departures: 0,
+  departed: new Uint8Array(),
+}
+
+const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)
+
+/**
+ * Returns the member of a numbered peer. Another session number means another session of the same
+ * peer.
+ */
+export function member(peer: number, session = 1, address = (peer << 16) | session): RosterMember {
+  return {
+    address: address >>> 0,
+    peer: bytesOf(32, peer),
+    session: Uint8Array.of(session, ...bytesOf(15, peer)),
+    metadata: new Uint8Array(),
+  }
+}
+
+/** Returns the frame that announces a new member. */
+export function joins(newcomer: RosterMember, hello = new Uint8Array()): Frame {
+  return { kind: 'joined', member: newcomer, hello }
+}
+
+export const SELF = 0xff
+
+export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, RoomClientEffect> {
+  readonly frames: Frame[] = []
+  readonly here = new Set<string>()
+  joinMetadata: Uint8Array | undefined
+
+  constructor(config: Partial<RoomClientConfig> = {}) {
+    super(
+      new RoomClientMachine({
+        peer: bytesOf(32, SELF),
+        session: member(SELF).session,
+        sessionSecret: bytesOf(16, SELF),
+        metadata: new Uint8Array(),
+        random: () => 0.5,
+        firstJoinWithinMs: 30_000,
+        ...config,
+      }),
+    )
+  }
+
+  sent<Kind extends Frame['kind']>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
+    return this.frames.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
+  }
+
+  welcomes(...members: RosterMember[]): this {
+    return this.says(WELCOME, { kind: 'roster', last: true, members })
+  }
+
+  says(...frames: Frame[]): this {
+    for (const frame of frames) this.sends(encode(frame))
+    return this
+  }
+
+  protected override hear(effect: RoomClientEffect): void {
+    switch (effect.kind) {
+      case 'openSocket':
+        this.joinMetadata = effect.join.metadata
+        return
+      case 'sendMessage':
+        if (effect.socket !== this.socket) throw new Error('sent on a closed socket')
+        if (this.machine.state !== 'joined' && this.machine.state !== 'ended') {
+          throw new Error('sent before the welcome and the whole roster')
+        }
+        for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
+        this.echoes.push(...framesOf(effect.message).filter(([type]) => type === FRAME.sweep))
+        return
+      case 'arrived':
+      case 'departed': {
+        const { connectionId: id, peer, session } = effect.member
+        if (this.here.has(id) === (effect.kind === 'arrived')) throw new Error(`${effect.kind} twice`)
+        if (effect.kind === 'arrived') this.here.add(id)
+        else this.here.delete(id)
+        const hello = 'hello' in effect ? ' with a hello' : ''
+        this.told.push(`${effect.kind} ${peer[0]}.${session[0]}${hello}`)
+        return
+      }
+      case 'returned':
+      case 'described':
+        if (!this.here.has(effect.member.connectionId)) throw new Error(`${effect.kind}, and not here`)
+        this.told.push(`${effect.kind} ${effect.member.peer[0]}`)
+        return
+      case 'heard':
+        this.told.push(`heard ${effect.as} ${effect.from.peer[0]}`)
+        return
+      case 'entered':
+        this.told.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
+        return
+      case 'ended':
+        this.told.push(`ended ${effect.reason}`)
+        return
+      case 'drop':
+        this.told.push(`drop ${effect.reason}`)
+        return
+    }
+  }
+}

@@ -1,0 +1,146 @@
+// The pass of a member. A socket opens only with a pass. The client gets another if it is refused,
+// and the next one before it expires.
+
+import { describe, expect, it } from 'vitest'
+import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
+import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
+import { member, Scene } from './fake-room.ts'
+
+const NEVER = Number.POSITIVE_INFINITY
+const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
+
+function awaiting(): Scene {
+  const scene = new Scene()
+  scene.passes = 'awaited'
+  return scene.starts()
+}
+
+describe('pass', () => {
+  it('pass: is requested before the socket opens, and sent with it', () => {
+    const scene = awaiting()
+    expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
+    scene.after(20_000)
+    expect([scene.passesWanted, scene.opened]).toEqual([1, []])
+    scene.give({ kind: 'pass', pass: 'mine', renewAtMs: NEVER }).welcomes(member(1))
+    expect([scene.shown, scene.told]).toEqual([['mine'], ['arrived 1.1', 'entered']])
+  })
+
+  it('pass: ends the first join if it takes longer than that may', () => {
+    const scene = awaiting().after(30_000)
+    expect(scene.told).toEqual(['ended unreachable'])
+    scene.give({ kind: 'pass', pass: 'late', renewAtMs: NEVER })
+    expect([scene.opened, scene.machine.wakeAtMs]).toEqual([[], undefined])
+  })
+
+  it('pass: is requested again after a failure, unless the failure is final', () => {
+    const scene = awaiting().give({ kind: 'noPass', forGood: false })
+    expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
+    scene.after(1_000)
+    expect(scene.passesWanted).toBe(2)
+    scene.give({ kind: 'noPass', forGood: true })
+    expect(scene.told).toEqual(['interrupted', 'ended no-pass'])
+  })
+
+  it('late pass: changes nothing', () => {
+    const scene = new Scene().starts().welcomes()
+    scene.give({ kind: 'pass', pass: 'another', renewAtMs: NEVER })
+    scene.give({ kind: 'noPass', forGood: true })
+    expect([scene.opened.length, scene.machine.state]).toEqual([1, 'joined'])
+  })
+
+  it('pass: is requested for each attempt, because the last one may have expired', () => {
+    const scene = new Scene().starts().welcomes().closes().after(1_000)
+    expect(scene.shown).toEqual(['pass 1', 'pass 2'])
+  })
+
+  it.each(['pass-expired', 'pass-forged'] as const)('pass: after %s another one is requested', (refusal) => {
+    const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
+    expect([scene.told, scene.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
+    scene.welcomes()
+    expect(scene.machine.state).toBe('joined')
+  })
+
+  it.each([
+    ['end a client that never joined', false, 'ended'],
+    ['do not end a client that the edge accepted before', true, 'connecting'],
+  ])('pass: repeated refusals %s', (_, hasJoined, state) => {
+    const scene = new Scene().starts()
+    const closes = (code?: number) => {
+      scene.closes(code)
+      while (scene.machine.state === 'waiting') scene.after(100)
+    }
+    if (hasJoined) {
+      scene.welcomes()
+      closes()
+    }
+    for (let i = 0; i < PASS_REFUSALS_MAX; i++) closes(codeOf('pass-forged'))
+    expect(scene.machine.state).toBe('connecting')
+    closes(codeOf('pass-forged'))
+    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([state, !hasJoined])
+  })
+
+  it.each(['pass-foreign', 'pass-malformed', 'blacklisted'] as const)(
+    'pass: the refusal %s ends the client',
+    (refusal) => {
+      const scene = new Scene().starts().closes(codeOf(refusal))
+      expect(scene.told).toEqual([`ended ${refusal}`])
+    },
+  )
+
+  it('misconfigured edge: does not invalidate the pass, and the client tries again', () => {
+    const scene = new Scene().starts().closes(codeOf('misconfigured')).after(1_000)
+    expect([scene.told, scene.opened.length]).toEqual([['interrupted'], 2])
+  })
+
+  it('pass: a pending request does not delay leaving', () => {
+    const scene = awaiting().give({ kind: 'leave' })
+    expect([scene.told, scene.closed]).toEqual([['ended left'], []])
+  })
+})
+
+describe('next pass', () => {
+  const renewing = (afterMs: number) => {
+    const scene = new Scene()
+    scene.renewAtMs = START_MS + afterMs
+    return scene.starts().welcomes()
+  }
+
+  it('next pass: is requested in time, and again only if it is late', () => {
+    const scene = renewing(60_000).after(59_999)
+    expect(scene.sent('passWanted')).toEqual([])
+    scene.after(1)
+    expect(scene.sent('passWanted').length).toBe(1)
+    scene.after(PASS_RENEWAL_RETRY_MS - 1)
+    expect(scene.sent('passWanted').length).toBe(1)
+    scene.after(1)
+    expect(scene.sent('passWanted').length).toBe(2)
+  })
+
+  it('next pass: goes to the host, and the one after it is requested in time', () => {
+    const scene = renewing(60_000).after(60_000).says({ kind: 'pass', pass: 'next' })
+    expect(scene.told).toEqual(['entered', 'passRenewed next'])
+    scene.give({ kind: 'pass', pass: 'next', renewAtMs: scene.nowMs + 500_000 }).after(499_999)
+    expect(scene.sent('passWanted').length).toBe(1)
+    scene.after(1)
+    expect(scene.sent('passWanted').length).toBe(2)
+  })
+
+  it('next pass: is used without a request if another room gave it', () => {
+    const scene = renewing(60_000).after(50_000)
+    scene.give({ kind: 'pass', pass: 'next', renewAtMs: NEVER }).after(600_000)
+    expect(scene.sent('passWanted')).toEqual([])
+  })
+
+  it('next pass: is not requested without a socket, and a refused request is repeated', () => {
+    const scene = renewing(60_000)
+    scene.passes = 'awaited'
+    scene.closes().after(100_000)
+    expect([scene.machine.state, scene.sent('passWanted')]).toEqual(['admitting', []])
+    scene.give({ kind: 'pass', pass: 'old', renewAtMs: scene.nowMs }).welcomes().after(10_000)
+    scene.says({ kind: 'refusal', code: 'misconfigured', refusedType: 0x18, retryAfterMs: 0 })
+    expect([scene.machine.state, scene.sent('passWanted').length]).toEqual(['joined', 1])
+    scene.after(PASS_RENEWAL_RETRY_MS)
+    expect(scene.sent('passWanted').length).toBe(2)
+  })
+})

@@ -1,0 +1,146 @@
+// The invariants of protocol/core/room/server/machine.ts under random conversations: joins, reloads,
+// reconnects, all kinds of messages, invalid bytes, lost sockets, and time. After each step, the
+// views of all members must match the room.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
+import { REFUSALS_PER_SECOND } from '../../../../protocol/core/room/server/limits.ts'
+import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
+import { packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
+import { toHex } from '../../wire/notation.ts'
+import { expectAgreement, Person, Room } from './members.ts'
+import { Conversation, type Step, step } from './model.ts'
+
+// Low limits, so that random conversations reach each of them.
+const TIGHT: Partial<RoomConfig> = {
+  peersMax: 4,
+  tokens: { perSecond: 20, burst: 100 },
+  bytes: { perSecond: 2_000_000, burst: 8_000_000 },
+}
+const conversations = fc.array(step, { maxLength: 60, size: 'max' })
+
+function having(
+  steps: readonly Step[],
+  afterEach: (conversation: Conversation, step: Step) => void,
+): Conversation {
+  const conversation = new Conversation(new Room(TIGHT), 'person ')
+  for (const next of steps) {
+    conversation.take(next)
+    afterEach(conversation, next)
+  }
+  return conversation
+}
+
+/** Describes an effect as text, so that effects with different member objects can be compared. */
+function described(effect: RoomEffect): string {
+  return Object.entries(effect)
+    .map(([key, value]) => {
+      if (value instanceof Uint8Array) return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
+      if (typeof value === 'object') return `${key} ${toHex(packMember(value).subarray(0, 200))}`
+      return `${key} ${value}`
+    })
+    .join(', ')
+}
+
+describe('room under random conversations', () => {
+  it('room: has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
+    fc.assert(
+      fc.property(conversations, (steps) => {
+        having(steps, ({ room }) => {
+          expectAgreement(room)
+          expect(room.host.count).toBeLessThanOrEqual(TIGHT.peersMax ?? 0)
+          const connections = [...room.host.all()].map(({ peer, session }) => toHex(peer) + toHex(session))
+          expect(new Set(connections).size).toBe(connections.length)
+        })
+      }),
+      { numRuns: 300 },
+    )
+  })
+
+  it('room: delivers a frame only to the session that has its address (invariant 2)', () => {
+    fc.assert(
+      fc.property(conversations, (steps) => {
+        const { room, addresses } = having(steps, () => {})
+        const present = room.present()
+        room.nowMs += 600_000 // Refills all tokens. Then all members report that they have read everything.
+        for (const person of present) person.sends({ kind: 'drained', bytes: 0xffff_ffff })
+        for (const address of new Set(addresses.flat())) {
+          for (const person of present) person.hears('relay')
+          present[0]?.sends({ kind: 'relay', address, payload: Uint8Array.of(1) })
+          for (const person of present)
+            expect(person.hears('relay').length).toBe(person.address === address ? 1 : 0)
+        }
+      }),
+      { numRuns: 200 },
+    )
+  })
+
+  it('room: charges for each message, and answers each frame at most once (invariant 4)', () => {
+    fc.assert(
+      fc.property(conversations, (steps) => {
+        const conversation = new Conversation(new Room(TIGHT), 'person ')
+        for (const next of steps) {
+          const { room } = conversation
+          const sender = next.does === 'wait' ? undefined : conversation.people[next.who]
+          const paidBefore = sender && paidBy(room, sender)
+          const answersBefore = sender && answersTo(sender)
+          const { messages, frames } = conversation.sizeOf(next)
+          conversation.take(next)
+          const paidAfter = sender && paidBy(room, sender)
+          if (messages === 0 || paidBefore === undefined || paidAfter === undefined) continue
+          expect(paidAfter - paidBefore).toBeGreaterThan(messages - 0.01)
+          expect(answersTo(sender!) - answersBefore!).toBeLessThanOrEqual(frames)
+        }
+      }),
+      { numRuns: 200 },
+    )
+  })
+
+  it('room: continues unchanged after an eviction between any two steps', () => {
+    fc.assert(
+      fc.property(conversations, (steps) => {
+        const [awake, evicted] = [new Room(TIGHT), new Room(TIGHT)]
+        const conversationsOf = [new Conversation(awake, 'same'), new Conversation(evicted, 'same')]
+        for (const next of steps) {
+          for (const conversation of conversationsOf) conversation.take(next)
+          evicted.host.evict()
+          if (awake.host.count === 0) awake.host.evict() // No member carries the departures of an empty room.
+          expect(evicted.effects.map(described)).toEqual(awake.effects.map(described))
+          awake.effects.length = 0
+          evicted.effects.length = 0
+        }
+      }),
+      { numRuns: 150 },
+    )
+  })
+})
+
+/**
+ * Returns what a member spent for messages and refusals and has not earned back. Undefined if the
+ * person is not a member.
+ */
+function paidBy(room: Room, person: Person): number | undefined {
+  const member = room.memberOf(person)
+  if (member === undefined || !person.isHere) return undefined
+  const owed = (untilMs: number, perSecond: number) => (Math.max(0, untilMs - room.nowMs) * perSecond) / 1_000
+  const { perSecond } = TIGHT.tokens!
+  return owed(member.tokensPaidUntilMs, perSecond) + owed(member.refusalsPaidUntilMs, REFUSALS_PER_SECOND)
+}
+
+function answersTo(person: Person): number {
+  return person.heard.filter(({ kind }) => kind === 'refusal' || kind === 'undeliverable').length
+}
+
+describe('stored member record', () => {
+  it('member record: is not restored if it is truncated or has another version', () => {
+    const room = new Room()
+    new Person('alice').joins(room)
+    const record = packMember([...room.host.all()][0]!)
+    expect(unpackMember(record)).toBeDefined()
+    for (let length = 0; length < record.length; length++)
+      expect(unpackMember(record.subarray(0, length))).toBeUndefined()
+    for (const version of [0, 1, 255])
+      expect(unpackMember(Uint8Array.from([version, ...record.subarray(1)]))).toBeUndefined()
+  })
+})

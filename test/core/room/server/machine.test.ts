@@ -1,0 +1,358 @@
+// The signaling room: joining, reconnecting, leaving, and messages between members. The tests
+// follow the transitions in protocol/core/room/server/README.md.
+
+import { describe, expect, it } from 'vitest'
+import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import {
+  CONNECTIONS_OF_PEER_MAX,
+  HELLO_BYTES_MAX,
+  KEEP_ALIVE_MS,
+  METADATA_BYTES_MAX,
+  PRESENCE_TIMEOUT_MS,
+  ROOM_PEERS_MAX,
+} from '../../../../protocol/core/room/server/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
+import { encode } from '../../../../protocol/core/wire/frames.ts'
+import { REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
+import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
+
+function meeting(room = new Room()) {
+  const alice = new Person('alice').joins(room)
+  const bob = new Person('bob').joins(room)
+  const carol = new Person('carol').joins(room)
+  return { room, alice, bob, carol }
+}
+
+describe('join', () => {
+  it('join: the new member and the others see each other', () => {
+    const { room, alice, carol } = meeting()
+    expect(carol.view.members.size).toBe(2)
+    expect(alice.hears('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
+    expectAgreement(room)
+  })
+
+  it('join: gives the new member its limits, and a ping interval that fits the timeout', () => {
+    const room = new Room({ presenceTimeoutMs: 6_000, peersMax: 7 })
+    const [welcome] = new Person('alice').joins(room).hears('welcome')
+    expect(welcome).toMatchObject({
+      resumed: false,
+      keepAliveMs: 2_000,
+      presenceTimeoutMs: 6_000,
+      peersMax: 7,
+    })
+    expect(welcome).toMatchObject({ tokensPerSecond: 100, tokensBurst: 200, bytesPerSecond: 4_194_304 })
+  })
+
+  it('join: with another protocol version is refused', () => {
+    const { room, alice } = meeting()
+    const late = new Person('late').joins(room, { version: 2 })
+    expectClosed(late, 4007, 'version-mismatch')
+    expect(alice.hears('joined').length).toBe(2)
+    expectAgreement(room)
+  })
+
+  it('join: with metadata above the limit is refused', () => {
+    const { room } = meeting()
+    const much = new Person('much').joins(room, { metadata: new Uint8Array(METADATA_BYTES_MAX).fill(7) })
+    expect(much.isHere).toBe(true)
+    const more = new Person('more').joins(room, { metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
+    expectClosed(more, 4003, 'too-large')
+    expectAgreement(room)
+  })
+
+  it('join: to a full room is refused until a member leaves', () => {
+    const { room, bob } = meeting(new Room({ peersMax: 3 }))
+    expectClosed(new Person('dave').joins(room), 4005, 'room-full')
+    bob.closes()
+    expect(new Person('dave').joins(room).isHere).toBe(true)
+    expectAgreement(room)
+  })
+
+  it('join: to a full room replaces a member that stopped pinging', () => {
+    const { room, bob } = meeting(new Room({ peersMax: 3 }))
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    const dave = new Person('dave').joins(room)
+    expect(dave.isHere).toBe(true)
+    expectGone(bob, 'vanished')
+    expectClosed(bob, 4009, 'vanished')
+    expectAgreement(room)
+  })
+
+  it('join: to a room of 1,000 gets the whole roster, in frames that fit a message', {
+    tags: ['slow'],
+  }, () => {
+    const room = new Room()
+    const metadata = new Uint8Array(100)
+    for (let i = 1; i < ROOM_PEERS_MAX; i++) {
+      const deaf = { send: () => {}, close: () => {} } // A thousand real clients would be slow.
+      const peer = new Uint8Array(32)
+      new DataView(peer.buffer).setUint32(28, i)
+      const join = {
+        kind: 'join',
+        version: 1,
+        peer,
+        session: new Uint8Array(16),
+        hello: new Uint8Array(),
+        metadata,
+      } as const
+      room.host.connect(deaf, join, room.nowMs)
+      room.effects.length = 0
+    }
+    const last = new Person('last').joins(room)
+    expect(last.view.members.size).toBe(ROOM_PEERS_MAX - 1)
+    for (const part of last.hears('roster')) expect(encode(part).length).toBeLessThanOrEqual(33_000)
+    expectClosed(new Person('one more').joins(room), 4005, 'room-full')
+  })
+
+  it('join: gets the lowest free slot, with another address than the previous member', () => {
+    const { room, bob } = meeting()
+    const { address } = bob
+    bob.closes()
+    const dave = new Person('dave').joins(room)
+    expect(dave.address >>> 16).toBe(address >>> 16)
+    expect(dave.address).not.toBe(address)
+  })
+})
+
+describe('hello of a new member', () => {
+  const hello = new Uint8Array(HELLO_BYTES_MAX).fill(9)
+
+  it('hello: reaches all members of a small room, and no later ones', () => {
+    const { room, alice, bob } = meeting()
+    for (const person of [alice, bob]) person.hears('joined')
+    const dave = new Person('dave').joins(room, { hello })
+    expect(dave.hears('welcome')).toMatchObject([{ greeted: true }])
+    for (const person of [alice, bob]) expect(person.hears('joined')).toMatchObject([{ hello }])
+    const late = new Person('late').joins(room)
+    expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
+    const most = Math.max(...late.hears('roster').map((part) => encode(part).length))
+    expect(most).toBeLessThan(HELLO_BYTES_MAX)
+  })
+
+  it('hello: reaches no member of a large room, where not all connect to all', () => {
+    const room = new Room()
+    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) => new Person(`${n}`).joins(room))
+    for (const person of people) person.hears('joined')
+    const late = new Person('late').joins(room, { hello })
+    expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
+    for (const person of people) expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
+  })
+
+  it('hello: is not stored', () => {
+    const room = new Room()
+    new Person('alice').joins(room, { hello })
+    const [member] = room.effects.flatMap((effect) => (effect.kind === 'accept' ? [effect.member] : []))
+    for (const bytes of [member?.peer, member?.session, member?.metadata])
+      expect(bytes?.buffer.byteLength).toBe(bytes?.length)
+  })
+
+  it('hello: above its limit is refused', () => {
+    const { room } = meeting()
+    const more = new Person('more').joins(room, { hello: new Uint8Array(HELLO_BYTES_MAX + 1) })
+    expectClosed(more, 4003, 'too-large')
+    expectAgreement(room)
+  })
+})
+
+describe('reconnect', () => {
+  it('reconnect: with the same session keeps the address, and the others notice nothing', () => {
+    const { room, alice, bob, carol } = meeting()
+    const { address, line: before } = bob
+    for (const other of [alice, carol]) other.hears('joined')
+    bob.resumes(room)
+    expect(bob.hears('welcome')).toMatchObject([{ resumed: true, address }])
+    expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
+    for (const other of [alice, carol]) expect(other.heard.slice(-1)).not.toMatchObject([{ kind: 'left' }])
+    expect(carol.hears('left')).toEqual([])
+    expectAgreement(room)
+    alice.tells(bob, 'still here?')
+    expect(bob.hears('relay')).toMatchObject([{ address: alice.address, payload: utf8('still here?') }])
+  })
+
+  it('reconnect: with new metadata sends it to the others', () => {
+    const { room, alice, bob } = meeting()
+    bob.resumes(room, { metadata: utf8('moved') })
+    expect(alice.hears('metadata')).toEqual([
+      { kind: 'metadata', address: bob.address, metadata: utf8('moved') },
+    ])
+    expectAgreement(room)
+  })
+
+  it('reconnect: in a large room is announced, so that the others ask for missed broadcasts', () => {
+    const { room, alice, bob } = meeting()
+    for (let more = 3; more <= SMALL_ROOM_PEERS_MAX; more++) new Person(`guest ${more}`).joins(room)
+    alice.hears('joined')
+    bob.resumes(room)
+    expect(alice.hears('joined')).toMatchObject([{ member: { address: bob.address } }])
+  })
+
+  it('reconnect: restarts the presence timeout', () => {
+    const { room, alice, bob } = meeting()
+    room.passes(10 * KEEP_ALIVE_MS)
+    bob.resumes(room)
+    bob.vanishes()
+    alice.sweeps()
+    expect(bob.isHere).toBe(true)
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    alice.sweeps()
+    expectGone(bob, 'vanished')
+  })
+
+  it('reconnect: does not reset the rate limit', () => {
+    const room = new Room({ tokens: { perSecond: 1, burst: 4 } })
+    const alice = new Person('alice').joins(room)
+    for (let i = 0; i < 3; i++) alice.says('much')
+    alice.resumes(room)
+    alice.says('more')
+    expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited' }])
+  })
+
+  it('reconnect: with another session adds a member, so a peer can join with several tabs', () => {
+    const { room, alice, bob } = meeting()
+    const again = new Person('bob')
+    again.peer.set(bob.peer)
+    again.joins(room)
+    expect([bob.isHere, again.isHere]).toEqual([true, true])
+    expect(alice.hears('left')).toEqual([])
+    expectAgreement(room)
+    alice.tells(again, 'to the second tab')
+    expect([bob.hears('relay').length, again.hears('relay').length]).toEqual([0, 1])
+    bob.closes()
+    expect(again.isHere).toBe(true)
+    expectAgreement(room)
+  })
+
+  it('join: above the number of tabs for one peer is refused until one of them expires', () => {
+    const room = new Room()
+    const tabs = Array.from({ length: CONNECTIONS_OF_PEER_MAX + 1 }, () => {
+      const tab = new Person('alice')
+      tab.peer.set(room.people[0]?.peer ?? tab.peer)
+      return tab.joins(room)
+    })
+    const last = tabs.at(-1) as Person
+    expectClosed(last, 4005, 'room-full')
+    tabs[0]?.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    expect(last.joins(room).isHere).toBe(true)
+    expectAgreement(room)
+  })
+})
+
+describe('leave', () => {
+  it('leave: is announced with its reason, which is closed, lost or vanished', () => {
+    const { room, alice, bob, carol } = meeting()
+    bob.closes()
+    expectGone(bob, 'closed')
+    carol.breaks()
+    expectGone(carol, 'lost')
+    const dave = new Person('dave').joins(room)
+    dave.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    alice.sweeps()
+    expect(dave.isHere).toBe(true)
+    room.passes(1)
+    alice.sweeps()
+    expectGone(dave, 'vanished')
+    expectClosed(dave, 4009, 'vanished')
+    expectAgreement(room)
+  })
+
+  it('leave: is announced once, even if one message reveals it twice', () => {
+    const { room, alice, bob, carol } = meeting()
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    const sweep = encode({ kind: 'sweep' })
+    alice.sends({ kind: 'batch', frames: [sweep, sweep] })
+    expect(carol.hears('left')).toEqual([{ kind: 'left', address: bob.address, reason: 'vanished' }])
+    expectAgreement(room)
+  })
+
+  it('leave: is announced before the rest of the same message is handled', () => {
+    const { room, alice, bob } = meeting()
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('there?') })
+    alice.sends({ kind: 'batch', frames: [encode({ kind: 'sweep' }), relay] })
+    expect(alice.hears('undeliverable')).toEqual([
+      { kind: 'undeliverable', address: bob.address, reason: 'gone' },
+    ])
+  })
+
+  it('sweep: counts as a ping, and is answered', () => {
+    const { room, alice, bob } = meeting()
+    bob.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    bob.sweeps()
+    room.passes(PRESENCE_TIMEOUT_MS)
+    alice.sweeps()
+    expect(bob.isHere).toBe(true)
+    expect(alice.hears('sweep')).toHaveLength(1)
+  })
+
+  it('sweep: never removes the member that asked for it', () => {
+    const { room, alice } = meeting()
+    alice.vanishes()
+    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    alice.sweeps()
+    expect(alice.isHere).toBe(true)
+  })
+})
+
+describe('frame', () => {
+  it('frame: to one member reaches only that member, and names the sender', () => {
+    const { alice, bob, carol } = meeting()
+    alice.tells(bob, 'hello')
+    alice.sends({ kind: 'signal', address: bob.address, payload: utf8('offer') })
+    const heard = bob.heard.slice(-2)
+    expect(heard).toEqual([
+      { kind: 'relay', address: alice.address, payload: utf8('hello') },
+      { kind: 'signal', address: alice.address, payload: utf8('offer') },
+    ])
+    expect([...carol.hears('relay'), ...alice.hears('relay')]).toEqual([])
+  })
+
+  it('frame: to all reaches all other members', () => {
+    const { alice, bob, carol } = meeting()
+    alice.says('hello all')
+    const said = [{ kind: 'broadcast', address: alice.address, payload: utf8('hello all') }]
+    expect([bob.hears('broadcast'), carol.hears('broadcast'), alice.hears('broadcast')]).toEqual([
+      said,
+      said,
+      [],
+    ])
+  })
+
+  it('metadata: reaches all other members, and later ones with the roster', () => {
+    const { room, alice, bob } = meeting()
+    bob.describes('away')
+    bob.metadata = Uint8Array.from(utf8('away'))
+    expect(alice.hears('metadata')).toEqual([
+      { kind: 'metadata', address: bob.address, metadata: utf8('away') },
+    ])
+    new Person('dave').joins(room)
+    expectAgreement(room)
+  })
+
+  it('batch: its frames are delivered in order', () => {
+    const { alice, bob } = meeting()
+    const words = ['one', 'two', 'three']
+    const frames = words.map((word) => encode({ kind: 'relay', address: bob.address, payload: utf8(word) }))
+    alice.sends({ kind: 'batch', frames })
+    expect(bob.hears('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
+  })
+
+  it('frame: to a former member is undeliverable, even if its slot is taken again', () => {
+    const { room, alice, bob } = meeting()
+    const { address } = bob
+    bob.closes()
+    const dave = new Person('dave').joins(room)
+    expect(dave.address >>> 16).toBe(address >>> 16)
+    for (const kind of ['relay', 'signal'] as const) {
+      alice.sends({ kind, address, payload: utf8('bob?') })
+      expect(alice.hears('undeliverable')).toEqual([{ kind: 'undeliverable', address, reason: 'gone' }])
+    }
+    expect(dave.hears('relay')).toEqual([])
+    expect(room.host.drops.of('no-such-member')).toBe(2)
+  })
+})

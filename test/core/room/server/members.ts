@@ -1,0 +1,259 @@
+// People in a room, for readable tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time
+// moves only when a test moves it. Meanwhile connected people send their pings.
+
+import { expect } from 'vitest'
+import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../../../protocol/core/room/server/config.ts'
+import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
+import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
+import type { Member } from '../../../../protocol/core/room/server/member.ts'
+import { framesOf } from '../../../../protocol/core/wire/batch.ts'
+import { decode, encode, type Frame, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
+import { type FrameKind, type LeftReason, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
+import { RoomHost, type RoomSocketPort } from '../../../sim/room-host.ts'
+import { describeMember, RosterView } from '../../../sim/roster-view.ts'
+
+export class Room {
+  readonly host: RoomHost
+  readonly effects: RoomEffect[] = []
+  readonly people: Person[] = []
+  nowMs = 1_700_000_000_000
+
+  constructor(config: Partial<RoomConfig> = {}) {
+    this.host = new RoomHost({ ...DEFAULT_ROOM_CONFIG, ...config }, (effect) => this.effects.push(effect))
+  }
+
+  /** Advances the time, in steps that are short enough for all pings. */
+  passes(ms: number): void {
+    const untilMs = this.nowMs + ms
+    while (this.nowMs < untilMs) {
+      this.nowMs = Math.min(untilMs, this.nowMs + KEEP_ALIVE_MS)
+      for (const person of this.people) person.pings()
+    }
+  }
+
+  memberOf(person: Person): Member | undefined {
+    return this.host.ofPeer(person.peer).find(({ session }) => equalBytes(session, person.session))
+  }
+
+  metadataOf(person: Person): Uint8Array | undefined {
+    return this.memberOf(person)?.metadata
+  }
+
+  /**
+   * Returns all people whose socket was welcomed and is open at both ends. All views must show
+   * exactly these.
+   */
+  present(): Person[] {
+    return this.people.filter((person) => person.isHere)
+  }
+}
+
+interface Line extends RoomSocketPort {
+  readonly session: Uint8Array
+  open: boolean
+  closedWith: { readonly code: number; readonly reason: string } | undefined
+}
+
+let made = 0
+
+interface JoinsAs {
+  metadata?: Uint8Array
+  hello?: Uint8Array
+  version?: number
+}
+
+export class Person {
+  readonly peer = new Uint8Array(32)
+  session = new Uint8Array(16)
+  metadata = new Uint8Array()
+  /** Frames of the current socket. */
+  heard: Frame[] = []
+  view = new RosterView()
+  line: Line | undefined
+  #room: Room | undefined
+  #wellBehaved = true
+  #read = 0
+  #sessions = 0
+  readonly #number: number
+
+  constructor(name: string, number = ++made) {
+    this.peer.set(utf8(name).subarray(0, 28), 4)
+    new DataView(this.peer.buffer).setUint32(0, number)
+    this.#number = number
+  }
+
+  /** Joins with a new session, like a reloaded page. An earlier connection closes first. */
+  joins(room: Room, as: JoinsAs = {}): this {
+    if (this.#room !== undefined) this.closes()
+    this.session = new Uint8Array(16)
+    // The first two bytes become the tag of the address. They differ between all sessions of a
+    // test.
+    this.#sessions++
+    new DataView(this.session.buffer).setUint16(0, this.#sessions * 256 + (this.#number % 256))
+    new DataView(this.session.buffer).setUint32(4, this.#number)
+    return this.#connects(room, as)
+  }
+
+  /** Reconnects with the same session, on a new socket. */
+  resumes(room: Room, as: { metadata?: Uint8Array } = {}): this {
+    return this.#connects(room, as)
+  }
+
+  closes(): void {
+    this.#goes(true)
+  }
+
+  breaks(): void {
+    this.#goes(false)
+  }
+
+  /** Stops pinging, without closing the socket. */
+  vanishes(): void {
+    this.#wellBehaved = false
+  }
+
+  pings(): void {
+    if (this.#wellBehaved && this.line?.open === true) this.room.host.ping(this.line, this.room.nowMs)
+  }
+
+  sends(frame: Frame): void {
+    this.sendsBytes(encode(frame))
+  }
+
+  sendsBytes(bytes: Uint8Array): void {
+    if (this.line?.open === true) this.room.host.message(this.line, bytes.slice(), this.room.nowMs)
+  }
+
+  sendsText(text: string): void {
+    if (this.line?.open === true) this.room.host.text(this.line, text, this.room.nowMs)
+  }
+
+  tells(other: Person, text: string): void {
+    this.sends({ kind: 'relay', address: other.address, payload: utf8(text) })
+  }
+
+  says(text: string): void {
+    this.sends({ kind: 'broadcast', address: 0, payload: utf8(text) })
+  }
+
+  sweeps(): void {
+    this.sends({ kind: 'sweep' })
+  }
+
+  describes(text: string): void {
+    this.sends({ kind: 'metadata', address: 0, metadata: utf8(text) })
+  }
+
+  get address(): number {
+    if (this.view.address === undefined) throw new Error('was never welcomed')
+    return this.view.address
+  }
+
+  get isHere(): boolean {
+    return this.line?.open === true && this.view.complete
+  }
+
+  get room(): Room {
+    if (this.#room === undefined) throw new Error('is in no room')
+    return this.#room
+  }
+
+  /** Returns the frames of one kind since the last call. */
+  hears<Kind extends FrameKind>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
+    const fresh = this.heard.slice(this.#read)
+    this.#read = this.heard.length
+    return fresh.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
+  }
+
+  knew(address: number): boolean {
+    return this.heard.some((frame) => {
+      if (frame.kind === 'joined') return frame.member.address === address
+      return frame.kind === 'roster' && frame.members.some((member) => member.address === address)
+    })
+  }
+
+  #connects(room: Room, as: JoinsAs): this {
+    this.#room = room
+    if (!room.people.includes(this)) room.people.push(this)
+    const { line, heard, view, metadata, session } = this
+    const before = { line, heard, view, metadata, session: line?.session ?? session }
+    this.#wellBehaved = true
+    this.metadata = Uint8Array.from(as.metadata ?? metadata)
+    this.heard = []
+    this.#read = 0
+    this.view = new RosterView()
+    const version = as.version ?? WIRE_VERSION
+    const { hello = new Uint8Array() } = as
+    const join: JoinFrame = {
+      kind: 'join',
+      version,
+      peer: this.peer,
+      session,
+      hello,
+      metadata: this.metadata,
+    }
+    this.line = this.#newLine()
+    room.host.connect(this.line, join, room.nowMs)
+    // After a refused join, the person keeps its previous connection if that is still open.
+    if (!this.line.open && line?.open === true) Object.assign(this, before)
+    return this
+  }
+
+  #newLine(): Line {
+    const { heard, view, session } = this
+    const line: Line = {
+      session,
+      open: true,
+      closedWith: undefined,
+      send: (message) => {
+        if (!line.open) return
+        for (const frame of framesOf(message.slice()).map(decode)) {
+          heard.push(frame)
+          view.hear(frame)
+        }
+      },
+      close: (code, reason) => {
+        if (!line.open) return
+        line.open = false
+        line.closedWith = { code, reason }
+      },
+    }
+    return line
+  }
+
+  #goes(clean: boolean): void {
+    const { line } = this
+    if (line === undefined || !line.open) return
+    line.open = false
+    this.room.host.gone(line, clean, this.room.nowMs)
+  }
+}
+
+export function expectGone(person: Person, reason: LeftReason): void {
+  const { address } = person
+  const others = person.room.present().filter((other) => other !== person)
+  for (const other of others) {
+    expect(other.view.members.has(address)).toBe(false)
+    if (!other.knew(address)) continue // it joined after the person had left
+    expect(other.hears('left')).toContainEqual({ kind: 'left', address, reason })
+  }
+}
+
+export function expectClosed(person: Person, code: number, reason: string): void {
+  expect(person.heard.at(-1)).toEqual({ kind: 'refusal', code: reason, refusedType: 0, retryAfterMs: 0 })
+  expect(person.line?.closedWith).toEqual({ code, reason })
+}
+
+/**
+ * Expects that each member sees exactly the other members, with their current metadata (invariants
+ * 1 and 3).
+ */
+export function expectAgreement(room: Room): void {
+  const present = room.present()
+  for (const person of present) {
+    const truth = present.filter((other) => other !== person).map(describeMember)
+    expect(person.view.peers()).toEqual(truth.sort())
+  }
+  expect(room.host.count).toBe(present.length)
+}

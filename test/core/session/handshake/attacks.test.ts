@@ -1,0 +1,221 @@
+// Attacks on the handshake. Each attacker does everything right except for the one thing that the
+// test is about.
+
+import { beforeAll, describe, expect, it } from 'vitest'
+import { concat, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import type { Identity } from '../../../../protocol/core/identity/keys.ts'
+import type { Binding, MemberAddress } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import { SIGN_INITIATOR, SIGN_RESPONDER } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { readAuth } from '../../../../protocol/core/session/handshake/layout.ts'
+import { suiteOf } from '../../crypto/suites.ts'
+import { type Claim, Forger, forgedM2 } from './forgery.ts'
+import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
+
+let suite: Suite
+let peers: Cast
+beforeAll(async () => {
+  suite = await suiteOf('native')
+  peers = await cast(suite)
+})
+
+/**
+ * Returns a proof that shows the public key of `as` and is signed by `by`. It is honest if both are
+ * the same.
+ */
+const signed =
+  (by: Identity, context: Uint8Array, as = by): Claim =>
+  async (transcript) => {
+    const { publicKey } = as.key
+    return { publicKey, signature: await by.key.sign(context, concat([transcript, publicKey])) }
+  }
+
+describe('impersonated responder', () => {
+  const answered = async (claim: Claim) => {
+    const initiator = await dial(suite, peers.alice, peers.bob)
+    return initiator.receive(await forgedM2(suite, initiator.m1, RELAY, claim))
+  }
+
+  it('forged M2: is accepted with the key of the dialled peer, so the forger works', async () => {
+    expect(await answered(signed(peers.bob, SIGN_RESPONDER))).toMatchObject({ kind: 'established' })
+  })
+
+  it('forged M2: is dropped if it names another peer than the dialled one', async () => {
+    expect(await answered(signed(peers.mallory, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
+  })
+
+  it('forged M2: is dropped if it names the dialled peer, but is signed with another key', async () => {
+    const claim = signed(peers.mallory, SIGN_RESPONDER, peers.bob)
+    expect(await answered(claim)).toEqual(drop('signature'))
+  })
+
+  it('forged M2: is dropped with a signature that the dialled peer made as an initiator', async () => {
+    expect(await answered(signed(peers.bob, SIGN_INITIATOR))).toEqual(drop('signature'))
+  })
+
+  it('forged M2: is dropped with a signature from another handshake', async () => {
+    const forger = await Forger.dialling(suite, RELAY)
+    const { content } = await forger.read(await m2Of(await listen(suite, peers.bob), forger.m1))
+    const theirs = readAuth(content ?? new Uint8Array())
+    if (theirs === undefined) throw new Error('no proof')
+    expect(await answered(async () => theirs)).toEqual(drop('signature'))
+  })
+
+  it('forged M2: is dropped if it is signed with the initiator’s own stolen key', async () => {
+    expect(await answered(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
+    expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(drop('signature'))
+  })
+
+  it('initiator: sends no M3 after a forged M2, and so does not reveal its identity', async () => {
+    const initiator = await dial(suite, peers.alice, peers.bob)
+    const forged = await forgedM2(suite, initiator.m1, RELAY, signed(peers.mallory, SIGN_RESPONDER))
+    expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
+    // A forged M2 does not end the handshake. The real one is still accepted.
+    const real = await m2Of(await listen(suite, peers.bob), initiator.m1)
+    expect(await initiator.receive(real)).toMatchObject({ kind: 'established' })
+  })
+})
+
+describe('impersonated initiator', () => {
+  const dialled = async (claim: Claim) => {
+    const forger = await Forger.dialling(suite, RELAY)
+    const responder = await listen(suite, peers.bob)
+    const m2 = await m2Of(responder, forger.m1)
+    return responder.receive(await forger.claiming(m2, claim))
+  }
+
+  it('forged M3: is accepted with the key of the named peer, so the forger works', async () => {
+    expect(await dialled(signed(peers.alice, SIGN_INITIATOR))).toMatchObject({ kind: 'established' })
+  })
+
+  it('forged M3: is dropped if it is signed with another key than that of the named peer', async () => {
+    expect(await dialled(signed(peers.mallory, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
+  })
+
+  it('forged M3: is dropped with a signature that the named peer made as a responder', async () => {
+    expect(await dialled(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('signature'))
+  })
+
+  it('forged M3: is dropped if signed with the responder’s own stolen key (key compromise impersonation)', async () => {
+    expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
+    // The owner of bob’s key can still join as a second tab of bob.
+    const session = { peer: peers.bob.id }
+    expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({ kind: 'established', session })
+  })
+
+  it('forged M3: is dropped with a signature from an earlier handshake', async () => {
+    const first = await Forger.dialling(suite, RELAY)
+    const { h3 } = await first.read(await m2Of(await listen(suite, peers.bob), first.m1))
+    const before = await signed(peers.alice, SIGN_INITIATOR)(h3)
+    expect(await dialled(async () => before)).toEqual(drop('signature'))
+  })
+})
+
+describe('attacker between two peers', () => {
+  it('attacker in between: cannot reuse the proof of one peer in a handshake with the other', async () => {
+    // Mallory has keys for both sides: a session with alice as "bob", and one with bob as "alice".
+    const alice = await dial(suite, peers.alice, peers.bob)
+    const bob = await listen(suite, peers.bob)
+    const forger = await Forger.dialling(suite, RELAY)
+    const m2 = await m2Of(bob, forger.m1)
+    const bobs = readAuth((await forger.read(m2)).content ?? new Uint8Array())
+    if (bobs === undefined) throw new Error('no proof')
+    const relayed = await forgedM2(suite, alice.m1, RELAY, async () => bobs)
+    expect(await alice.receive(relayed)).toEqual(drop('signature'))
+  })
+
+  it('attacker in between: cannot put its own name on a handshake of others (unknown key-share)', async () => {
+    const alice = await dial(suite, peers.alice, peers.bob)
+    const bob = await listen(suite, peers.bob)
+    const m2 = await m2Of(bob, alice.m1)
+    const mine = await Forger.dialling(suite, RELAY)
+    const m3 = await mine.claiming(
+      await m2Of(await listen(suite, peers.bob), mine.m1),
+      signed(peers.mallory, SIGN_INITIATOR),
+    )
+    expect(await bob.receive(m3)).toEqual(drop('unopened'))
+    const told = await alice.receive(m2)
+    expect(await bob.receive('m3' in told ? told.m3 : m2)).toMatchObject({
+      kind: 'established',
+      session: { peer: peers.alice.id },
+    })
+  })
+
+  it('attacker in between: cannot forward a handshake to another peer', async () => {
+    const alice = await dial(suite, peers.alice, peers.bob)
+    const mallorys = await listen(suite, peers.mallory)
+    // Mallory is honest here, and was tricked. Alice gets an answer from a peer that she did not
+    // dial.
+    expect(await alice.receive(await m2Of(mallorys, alice.m1))).toEqual(drop('wrong-peer'))
+  })
+
+  const otherBindings: readonly (readonly [string, Binding, Binding])[] = [
+    [
+      'the slots: the caller sits elsewhere',
+      RELAY,
+      { ...RELAY, initiator: at(RELAY.initiator, 0x0003_abcd) },
+    ],
+    [
+      'the slots: the called sits elsewhere',
+      RELAY,
+      { ...RELAY, responder: at(RELAY.responder, 0x0003_ef01) },
+    ],
+    ["the caller's life", RELAY, { ...RELAY, initiator: anew(RELAY.initiator) }],
+    ["the called one's life", RELAY, { ...RELAY, responder: anew(RELAY.responder) }],
+    ['the slots: the two changed places', RELAY, swapped(RELAY)],
+    ['the room', RELAY, { ...RELAY, room: 'lobby2' } as Binding],
+    ['the network', RELAY, { ...RELAY, network: 'demo2' } as Binding],
+    ['where a name ends', RELAY, { ...RELAY, network: 'demol', room: 'obby' } as Binding],
+    ["the caller's certificate", DTLS, { ...DTLS, initiator: new Uint8Array(32).fill(0x33) } as Binding],
+    ["the called one's certificate", DTLS, { ...DTLS, responder: new Uint8Array(32).fill(0x33) } as Binding],
+    ['whose certificate is whose', DTLS, swapped(DTLS)],
+    ['the kind of channel', RELAY, DTLS],
+  ]
+
+  it.each(otherBindings)('handshake: fails if the ends disagree about %s', async (_, alices, bobs) => {
+    const alice = await dial(suite, peers.alice, peers.bob, { binding: alices })
+    const bob = await listen(suite, peers.bob, { binding: bobs })
+    expect(await alice.receive(await m2Of(bob, alice.m1))).toEqual(drop('unopened'))
+  })
+})
+
+function at(place: MemberAddress, address: number): MemberAddress {
+  return { ...place, address }
+}
+
+function anew(place: MemberAddress): MemberAddress {
+  return { ...place, session: place.session.map((byte) => byte ^ 1) }
+}
+
+function swapped<Any extends Binding>(binding: Any): Any {
+  return { ...binding, initiator: binding.responder, responder: binding.initiator }
+}
+
+describe('reflected and repeated messages', () => {
+  it('M1: is dropped if it is reflected to its sender', async () => {
+    const alice = await dial(suite, peers.alice, peers.bob)
+    // Like another tab of alice. The two ends of the path are swapped.
+    const alices = await listen(suite, peers.alice, { binding: swapped(RELAY) })
+    expect(await alice.receive(await m2Of(alices, alice.m1))).toEqual(drop('unopened'))
+    expect(await alice.receive(alice.m1)).toEqual(drop('malformed'))
+  })
+
+  it('M2 and M3: are dropped if they are reflected to their sender', async () => {
+    const bob = await listen(suite, peers.bob)
+    const alice = await dial(suite, peers.alice, peers.bob)
+    const m2 = await m2Of(bob, alice.m1)
+    expect(await bob.receive(m2)).toEqual(drop('malformed'))
+    const told = await alice.receive(m2)
+    expect(await alice.receive('m3' in told ? told.m3 : m2)).toEqual(drop('malformed'))
+  })
+
+  it('M1, M2 and M3: are dropped in a new handshake if they come from an old one', async () => {
+    const old = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
+    const bob = await listen(suite, peers.bob)
+    expect(await bob.receive(old.m3)).toEqual(drop('unexpected'))
+    await m2Of(bob, old.m1)
+    expect(await bob.receive(old.m3)).toEqual(drop('unopened'))
+    const alice = await dial(suite, peers.alice, peers.bob)
+    expect(await alice.receive(old.m2)).toEqual(drop('unopened'))
+    expect(await bob.receive(alice.m1)).toEqual(drop('unexpected'))
+  })
+})

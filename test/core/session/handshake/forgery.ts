@@ -1,0 +1,80 @@
+// Handshake messages of an attacker that knows the protocol, has its own keys and can change each
+// byte between two peers. They are valid in everything that an attacker can know. So each attack
+// test reaches the one check that it is about.
+
+import { concat, type KemKeyPair, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import { boxKeys, NONCE_0, NAME } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import {
+  type Auth,
+  coveredM2,
+  readM1,
+  readM2,
+  writeAuth,
+  writeM1,
+  writeM3,
+} from '../../../../protocol/core/session/handshake/layout.ts'
+
+/** Creates a proof when the transcript that it signs is known. */
+export type Claim = (transcript: Uint8Array) => Promise<Auth>
+
+async function transcriptOf(suite: Suite, m1: Uint8Array, binding: Binding): Promise<Uint8Array> {
+  return suite.hash.sha256(NAME, await encodeBinding(suite.hash, binding), m1)
+}
+
+export async function forgedM2(
+  suite: Suite,
+  m1: Uint8Array,
+  binding: Binding,
+  claim: Claim,
+): Promise<Uint8Array> {
+  const made = await suite.kem.encapsulate(readM1(m1) ?? new Uint8Array())
+  if (made === undefined) throw new Error('no key in that M1')
+  const front = coveredM2(suite.random(32), made.ciphertext)
+  const h2 = await suite.hash.sha256(await transcriptOf(suite, m1, binding), front)
+  const keys = await boxKeys(suite.hash, made.sharedSecret, h2)
+  const content = writeAuth(await claim(h2))
+  return concat([front, await (await suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)])
+}
+
+/** An initiator with a false identity. It has its own M1, and decrypts the M2 that it receives. */
+export class Forger {
+  readonly m1: Uint8Array
+  readonly #suite: Suite
+  readonly #binding: Binding
+  readonly #pair: KemKeyPair
+
+  static async dialling(suite: Suite, binding: Binding): Promise<Forger> {
+    const pair = await suite.kem.keyPair(suite.random(32))
+    const m1 = writeM1(suite.random(32), pair.publicKey)
+    return new Forger(suite, binding, pair, m1)
+  }
+
+  private constructor(suite: Suite, binding: Binding, pair: KemKeyPair, m1: Uint8Array) {
+    this.#suite = suite
+    this.#binding = binding
+    this.#pair = pair
+    this.m1 = m1
+  }
+
+  /** Returns the transcripts, the keys and the decrypted content. */
+  async read(bytes: Uint8Array) {
+    const m2 = readM2(bytes)
+    if (m2 === undefined) throw new Error('no M2')
+    const { hash, aead } = this.#suite
+    const secret = await this.#pair.decapsulate(m2.ciphertext)
+    const h2 = await hash.sha256(await transcriptOf(this.#suite, this.m1, this.#binding), m2.covered)
+    const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
+    const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
+    return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
+  }
+
+  async m3(m2: Uint8Array, content: (h3: Uint8Array) => Promise<Uint8Array>): Promise<Uint8Array> {
+    const { h3, keys } = await this.read(m2)
+    return writeM3(await (await this.#suite.aead.key(keys.initiator)).seal(NONCE_0, h3, await content(h3)))
+  }
+
+  claiming(m2: Uint8Array, claim: Claim): Promise<Uint8Array> {
+    return this.m3(m2, async (h3) => writeAuth(await claim(h3)))
+  }
+}

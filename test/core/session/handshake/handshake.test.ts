@@ -1,0 +1,170 @@
+// Successful handshakes between all pairs of implementations, also with lost or repeated messages.
+
+import { beforeAll, describe, expect, it } from 'vitest'
+import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { makeHello } from '../../../../protocol/core/session/handshake/initiator.ts'
+import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
+import { eraseSession, type Session } from '../../../../protocol/core/session/handshake/session.ts'
+import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
+import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
+
+/** Another member of the same room. */
+const ELSEWHERE = { ...RELAY, responder: { address: 0x0003_0303, session: new Uint8Array(16).fill(3) } }
+
+const suites = {} as Record<Backend, Suite>
+const casts = {} as Record<Backend, Cast>
+beforeAll(async () => {
+  for (const backend of BACKENDS) {
+    suites[backend] = await suiteOf(backend)
+    casts[backend] = await cast(suites[backend])
+  }
+})
+
+const PAIRS = BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const))
+
+function expectSame(alices: Session, bobs: Session): void {
+  expect(alices.send).toEqual(bobs.receive)
+  expect(alices.receive).toEqual(bobs.send)
+  expect(alices.root).toEqual(bobs.root)
+  expect(alices.paths).toEqual(bobs.paths)
+  expect(alices.link).toEqual(bobs.link)
+}
+
+describe.each(PAIRS)('%s dials %s', (one, other) => {
+  it('handshake: both peers get the same secrets, and each knows the id of the other', async () => {
+    const alice = casts[one].alice
+    const bob = casts[other].bob
+    const met = await meet(
+      await dial(suites[one], alice, bob, { binding: DTLS }),
+      await listen(suites[other], bob, { binding: DTLS }),
+    )
+    expect([met.m1.length, met.m2.length, met.m3.length]).toEqual([1254, 6435, 5283])
+    expect([met.m1, met.m2, met.m3].map(typeOf)).toEqual(['m1', 'm2', 'm3'])
+    expectSame(met.alices, met.bobs)
+    expect(met.alices).toMatchObject({ role: 'initiator' })
+    expect(met.alices.peer).toEqual(bob.id)
+    expect(met.bobs.peer).toEqual(alice.id)
+  })
+})
+
+describe('layouts', () => {
+  it('handshake messages: have the lengths of the design', () => {
+    expect(LENGTH).toEqual({ m1: 1254, m2: 6435, m3: 5283, join: 88, accept: 88 })
+  })
+})
+
+describe('handshake', () => {
+  it('handshake: all secrets are different, also from those of the next handshake', async () => {
+    const { alice, bob } = casts.native
+    const seen = new Set<string>()
+    for (let time = 0; time < 2; time++) {
+      const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
+      for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.link])
+        seen.add(Buffer.from(secret).toString('hex'))
+    }
+    expect(seen.size).toBe(10)
+  })
+
+  it('handshake: after a loss, sends the same second and third message again', async () => {
+    const { alice, bob } = casts.native
+    const initiator = await dial(suites.native, alice, bob)
+    const responder = await listen(suites.native, bob)
+    const lost = await m2Of(responder, initiator.m1)
+    const m2 = await m2Of(responder, initiator.m1)
+    expect(m2).toEqual(lost)
+    const first = await initiator.receive(m2)
+    const again = await initiator.receive(m2)
+    expect(again).toEqual({ kind: 'again', m3: 'm3' in first && first.m3 })
+    expect(await responder.receive('m3' in again ? again.m3 : m2)).toMatchObject({ kind: 'established' })
+  })
+
+  it('handshake: repeated and simultaneous messages give one session', async () => {
+    const { alice, bob } = casts.native
+    const initiator = await dial(suites.native, alice, bob)
+    const responder = await listen(suites.native, bob)
+    const answers = await Promise.all([1, 2, 3].map(() => responder.receive(initiator.m1)))
+    const m2 = answers.flatMap((answer) => (answer.kind === 'answer' ? [answer.m2] : []))[0] as Uint8Array
+    expect(answers.filter(({ kind }) => kind === 'answer')).toHaveLength(1)
+    const told = await Promise.all([1, 2, 3].map(() => initiator.receive(m2)))
+    const m3s = told.flatMap((answer) => (answer.kind === 'established' ? [answer.m3] : []))
+    expect(m3s).toHaveLength(1)
+    const done = await Promise.all([1, 2, 3].map(() => responder.receive(m3s[0] as Uint8Array)))
+    expect(done.filter(({ kind }) => kind === 'established')).toHaveLength(1)
+    expect(await responder.receive(m3s[0] as Uint8Array)).toEqual(drop('unexpected'))
+  })
+
+  it('responder: asks the host before it does any cryptography', async () => {
+    const { alice, bob } = casts.native
+    let asked = 0
+    const admits = () => {
+      asked++
+      return false
+    }
+    const responder = await listen(suites.native, bob, { admits })
+    const here = await dial(suites.native, alice, bob)
+    expect(await responder.receive(here.m1)).toEqual(drop('rate-limited'))
+    expect(asked).toBe(1)
+  })
+
+  it('handshake: accepts no message after close()', async () => {
+    const { alice, bob } = casts.native
+    const [initiator, responder] = [await dial(suites.native, alice, bob), await listen(suites.native, bob)]
+    const m2 = await m2Of(responder, initiator.m1)
+    initiator.close()
+    expect(await initiator.receive(m2)).toEqual(drop('unexpected'))
+    responder.close()
+    expect(await responder.receive(initiator.m1)).toEqual(drop('unexpected'))
+  })
+
+  it('session: eraseSession() overwrites all secrets', async () => {
+    const { alice, bob } = casts.native
+    const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
+    eraseSession(alices)
+    for (const secret of [alices.send, alices.receive, alices.root, alices.paths])
+      expect(secret).toEqual(new Uint8Array(32))
+  })
+})
+
+describe('one hello for several peers', () => {
+  it('hello: one M1 for several peers gives separate sessions, and each peer proves its identity', async () => {
+    const { alice, bob, mallory } = casts.native
+    const suite = suites.native
+    const hello = await makeHello(suite)
+    const [toBob, toMallory] = [
+      await dial(suite, alice, bob, { hello }),
+      await dial(suite, alice, mallory, { hello, binding: ELSEWHERE }),
+    ]
+    expect([toBob.m1, toMallory.m1]).toEqual([hello.m1, hello.m1])
+    const met = await meet(toBob, await listen(suite, bob))
+    const other = await meet(toMallory, await listen(suite, mallory, { binding: ELSEWHERE }))
+    expectSame(met.alices, met.bobs)
+    expectSame(other.alices, other.bobs)
+    const secrets = [met.alices, other.alices].flatMap(({ send, receive, root, paths }) => [
+      send,
+      receive,
+      root,
+      paths,
+    ])
+    expect(new Set(secrets.map(String)).size).toBe(8)
+  })
+
+  it('hello: an answer that was meant for another peer is dropped', async () => {
+    const { alice, bob, mallory } = casts.native
+    const suite = suites.native
+    const hello = await makeHello(suite)
+    const toMallory = await dial(suite, alice, mallory, { hello, binding: ELSEWHERE })
+    const bobs = await m2Of(await listen(suite, bob), hello.m1)
+    expect(await toMallory.receive(bobs)).toEqual(drop('unopened'))
+  })
+})
+
+describe('invalid arguments', () => {
+  it('handshake: invalid arguments throw an error that names them', async () => {
+    const { alice, bob } = casts.native
+    const suite = suites.native
+    await expect(dial(suite, alice, { ...bob, id: new Uint8Array(31) })).rejects.toThrow('32 bytes')
+    await expect(
+      dial(suite, alice, bob, { binding: { ...DTLS, initiator: new Uint8Array(20) } as never }),
+    ).rejects.toThrow('fingerprint')
+  })
+})

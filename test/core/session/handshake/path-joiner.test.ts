@@ -1,0 +1,188 @@
+// Adds a path to an existing link. Each path number is used once, for the channel that both ends
+// see, and only by the peers of the link.
+
+import { beforeAll, describe, expect, it } from 'vitest'
+import { concat, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import { expand, PATH_JOIN } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import {
+  coveredJoining,
+  type Join,
+  type Joinable,
+  PathJoiner,
+} from '../../../../protocol/core/session/handshake/path-joiner.ts'
+import { suiteOf } from '../../crypto/suites.ts'
+import { cast, DTLS, dial, drop, flipped, listen, meet, patched, RELAY } from './peer-pair.ts'
+
+let suite: Suite
+let sessions: { readonly alices: Joinable; readonly bobs: Joinable }
+beforeAll(async () => {
+  suite = await suiteOf('native')
+  const { alice, bob } = await cast(suite)
+  sessions = await meet(await dial(suite, alice, bob), await listen(suite, bob))
+})
+
+/** Copies a session, because each can be used only once. */
+const copy = (session: Joinable): Joinable => ({ ...session, paths: session.paths.slice() })
+const both = () => ({
+  alice: new PathJoiner(suite, copy(sessions.alices)),
+  bob: new PathJoiner(suite, copy(sessions.bobs)),
+})
+
+async function started(joins: PathJoiner, binding = DTLS): Promise<Join> {
+  const join = await joins.start(binding)
+  if (join === undefined) throw new Error('no more paths')
+  return join
+}
+
+async function accepted(joins: PathJoiner, message: Uint8Array, binding = DTLS) {
+  const answer = await joins.receive(message, binding)
+  if (answer.kind !== 'accepted') throw new Error(`not accepted but ${JSON.stringify(answer)}`)
+  return answer
+}
+
+describe('joining a path', () => {
+  it('path: either peer can join one, and their numbers never collide', async () => {
+    const { alice, bob } = both()
+    const paths: number[] = []
+    for (const [joiner, other] of [
+      [alice, bob],
+      [bob, alice],
+      [alice, bob],
+      [bob, alice],
+    ] as const) {
+      const join = await started(joiner)
+      const { accept, path } = await accepted(other, join.message)
+      expect(await join.receive(accept)).toEqual({ kind: 'joined', path })
+      paths.push(path)
+    }
+    expect(paths).toEqual([2, 1, 4, 3])
+  })
+
+  it('path: a repeated join gets the same acceptance', async () => {
+    const { alice, bob } = both()
+    const join = await started(alice)
+    const { accept } = await accepted(bob, join.message)
+    expect(await accepted(bob, join.message)).toEqual({ kind: 'accepted', accept, path: 2, again: true })
+  })
+
+  it('path: a later join on the same channel replaces an earlier one', async () => {
+    const { alice, bob } = both()
+    const [lost, next] = [await started(alice), await started(alice)]
+    expect(await accepted(bob, next.message)).toMatchObject({ path: 4 })
+    expect(await bob.receive(lost.message, DTLS)).toEqual(drop('replayed'))
+  })
+})
+
+describe('joins of several channels', () => {
+  const channel = (byte: number): Binding => ({
+    kind: 'dtls',
+    initiator: new Uint8Array(32).fill(byte),
+    responder: new Uint8Array(32).fill(byte + 1),
+  })
+  const startedOn = async (joins: PathJoiner, byte: number) => {
+    const join = await joins.start(channel(byte))
+    if (join === undefined) throw new Error('no join')
+    return join
+  }
+
+  it('joins of several channels: are accepted in any order, and again after a lost acceptance', async () => {
+    const { alice, bob } = both()
+    const [one, two] = [await startedOn(alice, 10), await startedOn(alice, 20)]
+    const second = await bob.receive(two.message, channel(20))
+    const first = await bob.receive(one.message, channel(10))
+    expect([second, first]).toMatchObject([
+      { kind: 'accepted', path: 4, again: false },
+      { kind: 'accepted', path: 2, again: false },
+    ])
+    expect(await bob.receive(two.message, channel(20))).toEqual({ ...second, again: true })
+    expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, again: true })
+  })
+
+  it('joins of several channels: the last eight are remembered, and older ones are dropped', async () => {
+    const { alice, bob } = both()
+    const early = await startedOn(alice, 100)
+    const joins: Join[] = []
+    for (let i = 0; i < 9; i++) joins.push(await startedOn(alice, i))
+    for (const [i, { message }] of joins.entries())
+      expect(await bob.receive(message, channel(i))).toMatchObject({ kind: 'accepted' })
+    expect(await bob.receive((joins[0] as Join).message, channel(0))).toEqual(drop('replayed'))
+    expect(await bob.receive((joins[1] as Join).message, channel(1))).toMatchObject({ again: true })
+    expect(await bob.receive(early.message, channel(100))).toEqual(drop('replayed'))
+  })
+})
+
+describe('refused joins', () => {
+  it('join: is dropped if the two ends see different channels', async () => {
+    const { alice, bob } = both()
+    const join = await started(alice)
+    const swapped = {
+      ...DTLS,
+      initiator: new Uint8Array(32).fill(0x22),
+      responder: new Uint8Array(32).fill(0x11),
+    }
+    expect(await bob.receive(join.message, swapped as typeof DTLS)).toEqual(drop('mac'))
+    expect(await bob.receive(join.message, RELAY)).toEqual(drop('mac'))
+    const { accept } = await accepted(bob, join.message)
+    const elsewhere = await started(both().alice, RELAY)
+    expect(await elsewhere.receive(accept)).toEqual(drop('mac'))
+  })
+
+  it('join: is dropped from another link, or without the keys of the link', async () => {
+    const { alice } = both()
+    const stranger = { ...sessions.bobs, paths: suite.random(32) }
+    const join = await started(alice)
+    expect(await new PathJoiner(suite, stranger).receive(join.message, DTLS)).toEqual(drop('mac'))
+    const other = { ...copy(sessions.bobs), link: suite.random(16) }
+    expect(await new PathJoiner(suite, other).receive(join.message, DTLS)).toEqual(drop('unexpected'))
+  })
+
+  it('join: is dropped if it is reflected to its sender', async () => {
+    const { alice, bob } = both()
+    const join = await started(alice)
+    expect(await alice.receive(join.message, DTLS)).toEqual(drop('unexpected'))
+    // The MAC covers the role of the joining peer, so a changed number does not help.
+    expect(await alice.receive(patched(join.message, 6, Uint8Array.of(0, 1)), DTLS)).toEqual(drop('mac'))
+    expect(await join.receive(patched(join.message, 4, Uint8Array.of(5)))).toEqual(drop('mac'))
+    const { accept } = await accepted(bob, join.message)
+    expect(await bob.receive(patched(accept, 4, Uint8Array.of(4)), DTLS)).toEqual(drop('mac'))
+  })
+
+  it('join: an accepted one is dropped after the next one was accepted', async () => {
+    const { alice, bob } = both()
+    const [first, second] = [await started(alice), await started(alice)]
+    const { accept } = await accepted(bob, first.message)
+    await accepted(bob, second.message)
+    expect(await bob.receive(first.message, DTLS)).toEqual(drop('replayed'))
+    expect(await second.receive(accept)).toEqual(drop('unexpected'))
+  })
+
+  it('join: is dropped with any flipped bit', async () => {
+    const { alice, bob } = both()
+    const join = await started(alice)
+    for (let bit = 0; bit < join.message.length * 8; bit++)
+      expect((await bob.receive(flipped(join.message, bit), DTLS)).kind).toBe('drop')
+    const { accept } = await accepted(bob, join.message)
+    for (let bit = 0; bit < accept.length * 8; bit++)
+      expect((await join.receive(flipped(accept, bit))).kind).toBe('drop')
+  })
+
+  it('join: is dropped after close(), even if it was made with a key of zeros', async () => {
+    const { alice, bob } = both()
+    const join = await started(alice)
+    const covered = coveredJoining('join', 2, sessions.bobs.link, suite.random(32))
+    const zeros = await expand(suite.hash, new Uint8Array(32), PATH_JOIN, Uint8Array.of(0))
+    const channel = await encodeBinding(suite.hash, DTLS)
+    const forged = concat([covered, await suite.hash.hmac(zeros, channel, covered)])
+    bob.close()
+    expect(await bob.receive(join.message, DTLS)).toEqual(drop('mac'))
+    expect(await bob.receive(forged, DTLS)).toEqual(drop('mac'))
+    expect(await bob.start(DTLS)).toBeUndefined()
+  })
+  it('path joiner: throws if the secret of the session was already used', () => {
+    const session = copy(sessions.alices)
+    const joins = new PathJoiner(suite, session)
+    expect(() => new PathJoiner(suite, session)).toThrow('taken')
+    joins.close()
+  })
+})

@@ -1,0 +1,45 @@
+// The certificate fingerprint in a session description (SDP).
+
+import { describe, expect, it } from 'vitest'
+import { fingerprintOf } from '../../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+
+const hex = (first: string) =>
+  [first, ...Array.from({ length: 31 }, (_, i) => (i + 16).toString(16))].join(':')
+const line = (value: string, algorithm = 'sha-256') => `a=fingerprint:${algorithm} ${value}`
+const sdp = (...lines: string[]) => ['v=0', 's=-', ...lines, 'a=setup:actpass', ''].join('\r\n')
+
+describe('fingerprint', () => {
+  it('fingerprint: is read in upper or lower case, and with either line ending', () => {
+    const expected = Uint8Array.from([0xab, ...Array.from({ length: 31 }, (_, i) => i + 16)])
+    expect(fingerprintOf(sdp(line(hex('AB'))))).toEqual(expected)
+    expect(fingerprintOf(sdp(line(hex('ab'))))).toEqual(expected)
+    expect(fingerprintOf(sdp(line(hex('ab'), 'SHA-256')))).toEqual(expected)
+    expect(fingerprintOf(sdp(line(hex('ab'))).replaceAll('\r', ''))).toEqual(expected)
+  })
+
+  it('fingerprint: can be repeated for each section if it is the same', () => {
+    expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('AB'))))?.[0]).toBe(0xab)
+    expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('ac'))))).toBeUndefined()
+  })
+
+  it.each([
+    ['another algorithm', line(`${hex('ac')}:${hex('ac')}`, 'sha-512')],
+    ['an extra space', line(` ${hex('ac')}`)],
+    ['a digit missing', line(hex('c'))],
+    ['an indent', ` ${line(hex('ac'))}`],
+  ])('fingerprint: is refused beside a second line with %s', (_, second) => {
+    expect(fingerprintOf(sdp(line(hex('ab')), second))).toBeUndefined()
+    expect(fingerprintOf(sdp(second, line(hex('ab'))))).toBeUndefined()
+  })
+
+  it.each([
+    ['nothing', sdp()],
+    ['another algorithm', sdp(line(hex('ab'), 'sha-512'))],
+    ['too little', sdp(line(hex('ab').slice(3)))],
+    ['too much', sdp(line(`${hex('ab')}:00`))],
+    ['what is no number', sdp(line(hex('xy')))],
+    ['one in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
+  ])('fingerprint: is undefined for %s', (_, text) => {
+    expect(fingerprintOf(text)).toBeUndefined()
+  })
+})

@@ -1,0 +1,131 @@
+// Runs a key exchange machine alone. The test sets the results of its tasks. Effects become lines
+// of words.
+
+import type { PathName } from '../../../../protocol/core/base/traffic.ts'
+import type { MessageType } from '../../../../protocol/core/session/handshake/layout.ts'
+import type { Role } from '../../../../protocol/core/session/handshake/session.ts'
+import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput, type TaskResult } from '../../../../protocol/core/session/key-exchange/machine.ts'
+
+export class Script {
+  readonly machine: KeyExchangeMachine
+  nowMs = 1_000_000
+  readonly #begun: Extract<KeyExchangeEffect, { kind: 'begin' }>[] = []
+
+  constructor(wins = true) {
+    this.machine = new KeyExchangeMachine({ wins })
+  }
+
+  give(input: KeyExchangeInput): string[] {
+    const effects = this.machine.receive(input, this.nowMs)
+    for (const effect of effects) {
+      if (effect.kind === 'begin') this.#begun.push(effect)
+    }
+    return effects.map(inWords)
+  }
+
+  /** Returns the task that began last, of the given kind if there is one. */
+  task(as?: string): number {
+    const found = this.#begun.findLast((begun) => as === undefined || begun.as === as)
+    if (found === undefined) throw new Error(`no ${as ?? 'task'} was begun`)
+    return found.task
+  }
+
+  up(path: number, via: PathName = 'relay'): string[] {
+    return this.give({ kind: 'pathUp', path, via })
+  }
+
+  down(path: number): string[] {
+    return this.give({ kind: 'pathDown', path })
+  }
+
+  wants(): string[] {
+    return this.give({ kind: 'wanted' })
+  }
+
+  hears(path: number, type: MessageType, text: string = type): string[] {
+    return this.give({ kind: 'message', path, type, bytes: new TextEncoder().encode(text) })
+  }
+
+  result(task: number, result: TaskResult): string[] {
+    return this.give({ kind: 'result', task, result })
+  }
+
+  says(task: number, text: string): string[] {
+    return this.result(task, { kind: 'send', bytes: new TextEncoder().encode(text) })
+  }
+
+  drops(task: number, reason: Extract<TaskResult, { kind: 'drop' }>['reason'] = 'mac'): string[] {
+    return this.result(task, { kind: 'drop', reason })
+  }
+
+  established(task: number, role: Role, reply?: string): string[] {
+    const bytes = reply === undefined ? undefined : new TextEncoder().encode(reply)
+    return this.result(task, { kind: 'established', role, reply: bytes })
+  }
+
+  joined(task: number, number: number, reply?: string): string[] {
+    const bytes = reply === undefined ? undefined : new TextEncoder().encode(reply)
+    return this.result(task, { kind: 'joined', number, reply: bytes })
+  }
+
+  /** Advances the time and runs the due timers. Returns the effects, each with its delay in seconds. */
+  after(ms: number): string[] {
+    const sinceMs = this.nowMs
+    const untilMs = sinceMs + ms
+    const said: string[] = []
+    for (let wakes = 0; ; wakes++) {
+      const atMs = this.machine.wakeAtMs
+      if (atMs === undefined || atMs > untilMs) break
+      if (wakes > 1_000) throw new Error('it wakes in circles')
+      this.nowMs = Math.max(this.nowMs, atMs)
+      const seconds = (this.nowMs - sinceMs) / 1_000
+      for (const effect of this.give({ kind: 'wake' })) said.push(`${seconds}: ${effect}`)
+    }
+    this.nowMs = untilMs
+    return said
+  }
+
+  /** Returns a script that has a session with this role, over path 1. */
+  static with(role: Role): Script {
+    const script = new Script()
+    script.up(1)
+    if (role === 'initiator') {
+      script.wants()
+      script.says(script.task('dial'), 'm1')
+      script.hears(1, 'm2')
+      script.established(script.task('dial'), 'initiator', 'm3')
+    } else {
+      script.hears(1, 'm1')
+      script.says(script.task('answer'), 'm2')
+      script.hears(1, 'm3')
+      script.established(script.task('answer'), 'responder')
+    }
+    script.give({ kind: 'heard', session: script.task(), path: 1 })
+    return script
+  }
+}
+
+function inWords(effect: KeyExchangeEffect): string {
+  const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
+  switch (effect.kind) {
+    case 'begin':
+      return `${effect.as} ${effect.task} on ${effect.path}`
+    case 'feed':
+      return `feed ${effect.task} ${text(effect.bytes)}`
+    case 'transmit':
+      return `say ${text(effect.bytes)} on ${effect.path}`
+    case 'end':
+      return `end ${effect.task}`
+    case 'retire':
+      return `retire ${effect.session}`
+    case 'attach':
+      return `attach ${effect.path} as number ${effect.number} of ${effect.session}`
+    case 'open':
+      return `open ${effect.path}${effect.first ? ' first' : ''}`
+    case 'detach':
+    case 'giveUp':
+      return `${effect.kind} ${effect.path}`
+    case 'drop':
+      return `drop ${effect.reason}`
+  }
+}

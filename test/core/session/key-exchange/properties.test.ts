@@ -1,0 +1,201 @@
+// Random inputs from peers, rooms, tasks and hosts, in random order. The machine never loops, its
+// effects are consistent, and it releases everything that it holds.
+
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { HANDSHAKE_DROPS } from '../../../../protocol/core/session/handshake/session.ts'
+import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput, type TaskResult } from '../../../../protocol/core/session/key-exchange/machine.ts'
+
+type Begun = Extract<KeyExchangeEffect, { kind: 'begin' }>
+const TYPES = ['m1', 'm2', 'm3', 'join', 'accept'] as const
+
+/** Follows the effects as a host would, and throws if they are inconsistent. */
+class Watch {
+  readonly tasks = new Map<number, Begun>()
+  readonly sessions = new Set<number>()
+  readonly attached = new Map<number, number>()
+  readonly open = new Set<number>()
+  current: number | undefined
+  /** The highest task number so far. */
+  begun = 0
+
+  see(effect: KeyExchangeEffect): void {
+    switch (effect.kind) {
+      case 'begin':
+        if (effect.task <= this.begun) throw new Error('a number was used twice')
+        this.begun = effect.task
+        this.tasks.set(effect.task, effect)
+        return
+      case 'end':
+        if (!this.tasks.delete(effect.task)) throw new Error(`${effect.task} ended twice`)
+        return
+      case 'feed':
+        if (!this.tasks.has(effect.task)) throw new Error(`${effect.task} gets input after its end`)
+        return
+      case 'retire':
+        if (!this.sessions.delete(effect.session)) throw new Error(`${effect.session} retired twice`)
+        return
+      case 'attach':
+        if (effect.session !== this.current) {
+          if (this.attached.size > 0) throw new Error('paths are left to the session before')
+          if (!this.sessions.has(effect.session))
+            throw new Error('attached to a session that is not established')
+          this.current = effect.session
+        }
+        this.attached.set(effect.path, effect.number)
+        return
+      case 'open':
+        if (!this.attached.has(effect.path)) throw new Error('open and not attached')
+        this.open.add(effect.path)
+        return
+      case 'detach':
+        if (!this.attached.delete(effect.path)) throw new Error('detached twice')
+        this.open.delete(effect.path)
+        return
+      default:
+        return
+    }
+  }
+}
+
+interface Step {
+  readonly what: 'wanted' | 'up' | 'down' | 'message' | 'result' | 'heard' | 'broken' | 'unanswered' | 'wait'
+  readonly a: number
+  readonly b: number
+  readonly c: number
+}
+
+const step: fc.Arbitrary<Step> = fc.record({
+  what: fc.constantFrom(
+    ...(['wanted', 'up', 'up', 'down', 'message', 'message', 'message'] as const),
+    ...(['result', 'result', 'result', 'result', 'heard', 'broken', 'unanswered', 'wait', 'wait'] as const),
+  ),
+  a: fc.nat(1_000),
+  b: fc.nat(1_000),
+  c: fc.nat(1_000),
+})
+
+const WAITS = [0, 1, 500, 1_000, 3_000, 10_000, 100_000, 86_400_000]
+const bytes = (n: number) => Uint8Array.of(n % 3)
+
+class Run {
+  readonly watch = new Watch()
+  readonly machine: KeyExchangeMachine
+  nowMs = 1_000_000
+  #lastPath = 0
+
+  constructor(wins: boolean) {
+    this.machine = new KeyExchangeMachine({ wins })
+  }
+
+  give(input: KeyExchangeInput): void {
+    for (const effect of this.machine.receive(input, this.nowMs)) this.watch.see(effect)
+  }
+
+  takes({ what, a, b, c }: Step): void {
+    const path = 1 + (b % Math.max(1, this.#lastPath))
+    switch (what) {
+      case 'up':
+        this.#lastPath++
+        return this.give({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
+      case 'down':
+        // Like a host, which first stops all records on the path and then informs the machine.
+        this.watch.attached.delete(path)
+        this.watch.open.delete(path)
+        return this.give({ kind: 'pathDown', path })
+      case 'message':
+        return this.give({ kind: 'message', path, type: TYPES[a % TYPES.length] as 'm1', bytes: bytes(c) })
+      case 'result':
+        return this.#result(a, b, c)
+      case 'heard': {
+        const sessions = [...this.watch.sessions]
+        return sessions.length === 0
+          ? undefined
+          : this.give({ kind: 'heard', session: sessions[a % sessions.length] as number, path })
+      }
+      case 'broken':
+        return this.give({ kind: 'broken', path })
+      case 'wait':
+        return this.waits(WAITS[a % WAITS.length] as number)
+      default:
+        return this.give({ kind: what })
+    }
+  }
+
+  /** Gives a result that this kind of task can have, or a late result of a task that ended. */
+  #result(a: number, b: number, c: number): void {
+    const tasks = [...this.watch.tasks.values()]
+    const begun = tasks[a % Math.max(1, tasks.length)]
+    if (begun === undefined) return this.give({ kind: 'result', task: b, result: { kind: 'impossible' } })
+    const { as, task } = begun
+    const reply = c % 2 ? bytes(c) : undefined
+    const result: TaskResult[] = [
+      { kind: 'send', bytes: bytes(c) },
+      { kind: 'repeat', bytes: bytes(c) },
+      { kind: 'drop', reason: HANDSHAKE_DROPS[c % HANDSHAKE_DROPS.length] as 'mac' },
+      { kind: 'impossible' },
+    ]
+    if (as === 'join' || as === 'accept') result.push({ kind: 'joined', number: 2 + c, reply })
+    // A task establishes only one session. handshake-tasks.ts ensures that.
+    else if (!this.watch.sessions.has(task) && task !== this.watch.current) {
+      this.watch.sessions.add(task)
+      const role = as === 'dial' ? 'initiator' : 'responder'
+      const said = as === 'answer' ? undefined : bytes(c)
+      const known = this.watch.sessions.size
+      this.give({
+        kind: 'result',
+        task,
+        result: { kind: 'established', role, reply: said },
+      })
+      if (known < this.watch.sessions.size) throw new Error('sessions come from nowhere')
+      return
+    }
+    this.give({ kind: 'result', task, result: result[b % result.length] as TaskResult })
+  }
+
+  waits(ms: number): void {
+    const untilMs = this.nowMs + ms
+    for (let at = this.machine.wakeAtMs; at !== undefined && at <= untilMs; at = this.machine.wakeAtMs) {
+      this.nowMs = Math.max(this.nowMs, at)
+      this.give({ kind: 'wake' })
+      const next = this.machine.wakeAtMs
+      if (next !== undefined && next <= this.nowMs)
+        throw new Error(`woken at ${this.nowMs}, and again at ${next}`)
+    }
+    this.nowMs = untilMs
+  }
+}
+
+describe('key exchange machine', () => {
+  it('key exchange machine: makes progress at each wake, and its effects are consistent', () => {
+    fc.assert(
+      fc.property(fc.boolean(), fc.array(step, { maxLength: 120 }), (ours, steps) => {
+        const run = new Run(ours)
+        for (const each of steps) {
+          run.takes(each)
+          const of = (...as: string[]) => [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
+          // Two dials, of which one has finished and is remembered, and one answer.
+          expect(of('dial').length).toBeLessThanOrEqual(2)
+          expect(of('answer').length).toBeLessThanOrEqual(1)
+          expect(run.watch.sessions.size).toBeLessThanOrEqual(2)
+        }
+      }),
+      { numRuns: 3_000 },
+    )
+  })
+
+  it('key exchange machine: stops and releases all tasks when no more messages arrive', () => {
+    fc.assert(
+      fc.property(fc.boolean(), fc.array(step, { maxLength: 80 }), (ours, steps) => {
+        const run = new Run(ours)
+        for (const each of steps) run.takes(each)
+        for (let path = 0; path <= 120; path++) run.takes({ what: 'down', a: 0, b: path, c: 0 })
+        run.waits(3_600_000)
+        expect(run.machine.wakeAtMs).toBeUndefined()
+        expect(run.machine.isBusy).toBe(false)
+        expect(run.watch.tasks.size).toBe(0)
+      }),
+      { numRuns: 1_000 },
+    )
+  })
+})

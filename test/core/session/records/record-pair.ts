@@ -1,0 +1,43 @@
+// Two ends of a link with shared secrets, without a handshake. Shared by the tests of records.
+
+import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { KeyUpdater } from '../../../../protocol/core/session/records/key-update.ts'
+import type { RecordType } from '../../../../protocol/core/session/records/layout.ts'
+import { type RecordChannel, RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
+
+export const CONTROL: RecordChannel = { path: 0, lane: 0, ordered: true }
+export const BULK: RecordChannel = { path: 0, lane: 1, ordered: true }
+export const GOSSIP: RecordChannel = { path: 0, lane: 2, ordered: false }
+
+const secret = (filling: number) => new Uint8Array(32).fill(filling)
+
+export class End {
+  readonly layer: RecordLayer
+  readonly rekeying: KeyUpdater
+  nowMs = 0
+
+  constructor(suite: Suite, role: 'initiator' | 'responder', root = secret(3)) {
+    const [send, receive] = role === 'initiator' ? [secret(1), secret(2)] : [secret(2), secret(1)]
+    this.layer = new RecordLayer(suite, { send, receive })
+    this.rekeying = new KeyUpdater(suite, this.layer, { role, root }, 0)
+  }
+
+  says(what: string | Uint8Array, channel = CONTROL, type: RecordType = 'data'): Promise<Uint8Array> {
+    return this.layer.seal(channel, type, typeof what === 'string' ? utf8(what) : what, this.nowMs)
+  }
+
+  /** Returns the text of the record, or the reason why it was dropped. */
+  async hears(record: Uint8Array, channel = CONTROL): Promise<string> {
+    const opened = await this.layer.open(channel, record, this.nowMs)
+    return opened.kind === 'drop' ? opened.reason : Buffer.from(opened.body).toString()
+  }
+}
+
+export function ends(suite: Suite, other = suite): { readonly alice: End; readonly bob: End } {
+  return { alice: new End(suite, 'initiator'), bob: new End(other, 'responder') }
+}
+
+export function passes(ms: number, ...who: readonly End[]): void {
+  for (const end of who) end.nowMs += ms
+}

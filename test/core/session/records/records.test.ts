@@ -1,0 +1,291 @@
+// Each record opens once, and only on its channel of its link. The keys step forward, and old ones
+// are erased.
+
+import fc from 'fast-check'
+import { beforeAll, describe, expect, it } from 'vitest'
+import { type Backend, SIZES, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import {
+  EPOCHS_BEHIND_MAX,
+  EpochKeys,
+  STEPS_AHEAD_MAX,
+} from '../../../../protocol/core/session/records/epoch.ts'
+import {
+  HEADER_BYTES,
+  OVERHEAD_BYTES,
+  RECORD_FRONT_BYTES,
+} from '../../../../protocol/core/session/records/layout.ts'
+import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/receiver.ts'
+import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
+import { STEP_MS, STEP_RECORDS } from '../../../../protocol/core/session/records/sender.ts'
+import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
+import { flipped } from '../handshake/peer-pair.ts'
+import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'
+
+const suites = {} as Record<Backend, Suite>
+let suite: Suite
+beforeAll(async () => {
+  for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+  suite = suites.pure
+})
+
+const epochOf = (record: Uint8Array) => record[1]
+
+describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const)))(
+  '%s to %s',
+  (one, other) => {
+    it('record: opens in both directions, on each channel, before and after a key step', async () => {
+      const { alice, bob } = ends(suites[one], suites[other])
+      for (let minute = 0; minute < 3; minute++) {
+        for (const channel of [CONTROL, BULK, GOSSIP]) {
+          expect(await bob.hears(await alice.says('to bob', channel), channel)).toBe('to bob')
+          expect(await alice.hears(await bob.says('', channel), channel)).toBe('')
+        }
+        passes(STEP_MS, alice, bob)
+      }
+    })
+  },
+)
+
+describe('record', () => {
+  it('record: adds eight bytes and a tag to its content', async () => {
+    const record = await ends(suite).alice.says(new Uint8Array(100))
+    expect(record.length).toBe(100 + OVERHEAD_BYTES)
+    expect(record.byteOffset).toBe(RECORD_FRONT_BYTES)
+    expect([...record.subarray(0, HEADER_BYTES)]).toEqual([1, 0, 0, 0, 0, 0, 0, 0])
+  })
+
+  it('record: opens only on its channel, at the other end of its link', async () => {
+    const { alice, bob } = ends(suite)
+    const record = await alice.says('hello')
+    expect(await bob.hears(record, BULK)).toBe('unopened')
+    expect(await bob.hears(record, { ...CONTROL, path: 2 })).toBe('unopened')
+    expect(await alice.hears(record)).toBe('unopened')
+    const zeros = new Uint8Array(SIZES.hash)
+    expect(await bob.hears(record.slice().fill(0, HEADER_BYTES))).toBe('unopened')
+    expect(await new EpochKeys(zeros, 0, 0).channel(suite, 0)).toBeDefined()
+    expect(await bob.hears(record)).toBe('hello')
+  })
+
+  it('record: does not open with any flipped bit', async () => {
+    for (const channel of [CONTROL, GOSSIP]) {
+      const { alice, bob } = ends(suite)
+      const record = await alice.says('a few words', channel)
+      for (let bit = 0; bit < record.length * 8; bit++)
+        expect(['malformed', 'out-of-order', 'epoch', 'unopened']).toContain(
+          await bob.hears(flipped(record, bit), channel),
+        )
+      expect(await bob.hears(record, channel)).toBe('a few words')
+    }
+  })
+
+  it('record: has its own nonce, so equal contents look different', async () => {
+    const { alice } = ends(suite)
+    const zeros = new Uint8Array(64)
+    const seen = new Set<string>()
+    for (const channel of [CONTROL, CONTROL, BULK, GOSSIP, GOSSIP])
+      seen.add(String((await alice.says(zeros, channel)).subarray(HEADER_BYTES, HEADER_BYTES + 64)))
+    expect(seen.size).toBe(5)
+  })
+
+  it('record: does not open if it is shortened or extended', async () => {
+    const { alice, bob } = ends(suite)
+    const record = await alice.says('words')
+    for (let length = 0; length < record.length; length++)
+      expect(['malformed', 'unopened']).toContain(await bob.hears(record.subarray(0, length)))
+    expect(await bob.hears(Uint8Array.of(...record, 0))).toBe('unopened')
+  })
+
+  it('random bytes: are dropped without an exception', async () => {
+    const { alice, bob } = ends(suite)
+    const heads = fc.uint8Array({ minLength: 8, maxLength: 60 }).map((bytes) => {
+      bytes[0] = 1 + ((bytes[0] ?? 0) & 3)
+      bytes.fill(0, 2, 7)
+      return bytes
+    })
+    await fc.assert(
+      fc.asyncProperty(fc.oneof(fc.uint8Array({ maxLength: 100 }), heads), async (bytes) => {
+        for (const channel of [CONTROL, GOSSIP])
+          expect((await bob.layer.open(channel, bytes, 0)).kind).toBe('drop')
+      }),
+      { numRuns: 300 },
+    )
+    expect(await bob.hears(await alice.says('still here'))).toBe('still here')
+  })
+
+  it('records: keep their order, even if the caller does not wait', async () => {
+    const { alice, bob } = ends(suites.native)
+    const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.says(`${i}`)))
+    const heard = await Promise.all(records.map((record) => bob.hears(record)))
+    expect(heard).toEqual(Array.from({ length: 50 }, (_, i) => `${i}`))
+  })
+})
+
+describe('ordered channel', () => {
+  it('ordered channel: accepts only the next record', async () => {
+    const { alice, bob } = ends(suite)
+    const [first, second, third] = [await alice.says('1'), await alice.says('2'), await alice.says('3')]
+    expect(await bob.hears(second)).toBe('out-of-order')
+    expect(await bob.hears(first)).toBe('1')
+    expect(await bob.hears(first)).toBe('out-of-order')
+    expect(await bob.hears(third)).toBe('out-of-order')
+    expect(await bob.hears(second)).toBe('2')
+    expect(await bob.hears(third)).toBe('3')
+  })
+})
+
+describe('unordered channel', () => {
+  it('unordered channel: accepts each record once, in any order', async () => {
+    const { alice, bob } = ends(suite)
+    const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
+    for (const i of [2, 0, 3, 1]) expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
+    for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
+  })
+
+  it('unordered channel: drops records behind the window, and a forged record does not move it', async () => {
+    const { alice, bob } = ends(suite)
+    const old = await alice.says('old', GOSSIP)
+    const edge = await alice.says('edge', GOSSIP)
+    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4) // a number in the thousands
+    expect(await bob.hears(far, GOSSIP)).toBe('unopened')
+    for (let i = 3; i < WINDOW; i++) await alice.says('', GOSSIP)
+    expect(await bob.hears(await alice.says('new', GOSSIP), GOSSIP)).toBe('new')
+    expect(await bob.hears(old, GOSSIP)).toBe('replayed')
+    expect(await bob.hears(edge, GOSSIP)).toBe('edge')
+  })
+
+  it('replay window: agrees with a complete list of the received numbers', () => {
+    fc.assert(
+      fc.property(fc.array(fc.oneof(fc.nat({ max: 3_000 }), fc.nat({ max: 2 ** 40 }))), (sequences) => {
+        const window = new ReplayWindow()
+        const had = new Set<number>()
+        for (const sequence of sequences) {
+          const highest = Math.max(-1, ...had)
+          const fresh = !had.has(sequence) && sequence > highest - WINDOW
+          expect(window.take(sequence)).toBe(fresh)
+          if (fresh) had.add(sequence)
+        }
+      }),
+      { numRuns: 500 },
+    )
+  })
+})
+
+describe('key steps', () => {
+  it('key step: comes after STEP_RECORDS records on all channels together', async () => {
+    const { alice, bob } = ends(suite)
+    const channels = [CONTROL, GOSSIP]
+    for (let i = 0; i < STEP_RECORDS; i++) {
+      const record = await alice.says('', channels[i % 2])
+      if (i % 4_000 < 2 || i >= STEP_RECORDS - 2) expect(epochOf(record)).toBe(0)
+      if (channels[i % 2] === CONTROL) await bob.hears(record)
+    }
+    const record = await alice.says('next')
+    expect(epochOf(record)).toBe(1)
+    expect(await bob.hears(record)).toBe('next')
+  }, 60_000)
+
+  it('key step: comes after a minute of use, and only once after an hour of silence', async () => {
+    const { alice, bob } = ends(suite)
+    passes(3_600_000, alice, bob)
+    expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
+    passes(STEP_MS - 1, alice, bob)
+    expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
+    passes(1, alice, bob)
+    expect(epochOf(await alice.says('', GOSSIP))).toBe(1)
+    passes(3_600_000, alice, bob)
+    const record = await alice.says('back', GOSSIP)
+    expect(epochOf(record)).toBe(2)
+    expect(await bob.hears(record, GOSSIP)).toBe('back')
+  })
+
+  it('key step: late records open for thirty seconds more', async () => {
+    const { alice, bob } = ends(suite)
+    const [late, later] = [await alice.says('late', GOSSIP), await alice.says('later', GOSSIP)]
+    passes(STEP_MS, alice)
+    expect(await bob.hears(await alice.says('stepped', GOSSIP), GOSSIP)).toBe('stepped')
+    expect(bob.layer.wakeAtMs).toBe(OLD_EPOCH_MS)
+    passes(OLD_EPOCH_MS - 1, bob)
+    expect(await bob.hears(late, GOSSIP)).toBe('late')
+    passes(1, bob)
+    expect(await bob.hears(later, GOSSIP)).toBe('epoch')
+    expect(bob.layer.wakeAtMs).toBeUndefined()
+  })
+
+  it('key steps: a receiver follows up to STEPS_AHEAD_MAX unseen steps, and opens the records in between', async () => {
+    const { alice, bob } = ends(suite)
+    const records: Uint8Array[] = []
+    for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
+      records.push(await alice.says(`${step}`, GOSSIP))
+      passes(STEP_MS, alice)
+    }
+    expect(await bob.hears(records[STEPS_AHEAD_MAX + 1] as Uint8Array, GOSSIP)).toBe('epoch')
+    expect(await bob.hears(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(`${STEPS_AHEAD_MAX}`)
+    for (let step = 0; step < STEPS_AHEAD_MAX; step++)
+      expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
+  })
+
+  it('key steps: their number wraps after the four bits in the header', async () => {
+    const { alice, bob } = ends(suite)
+    for (let step = 0; step < 40; step++) {
+      const record = await alice.says(`${step}`)
+      expect(epochOf(record)).toBe(step % 16)
+      expect(await bob.hears(record)).toBe(`${step}`)
+      passes(STEP_MS, alice)
+    }
+    expect(EPOCHS_BEHIND_MAX + 1 + STEPS_AHEAD_MAX).toBeLessThanOrEqual(16)
+  })
+
+  it('key step: is not caused by a record that does not open', async () => {
+    const { alice, bob } = ends(suite)
+    const record = await alice.says('now')
+    const ahead = record.slice()
+    ahead[1] = 3
+    expect(await bob.hears(ahead)).toBe('unopened')
+    expect(bob.layer.wakeAtMs).toBeUndefined()
+    expect(await bob.hears(record)).toBe('now')
+  })
+})
+
+describe('closed path or link', () => {
+  it('closed path: encrypts and decrypts no further records', async () => {
+    const { alice, bob } = ends(suite)
+    const [record, other] = [await alice.says('1'), await alice.says('1', { ...CONTROL, path: 2 })]
+    bob.layer.closePath(0)
+    expect(await bob.hears(record)).toBe('closed')
+    await expect(bob.says('x')).rejects.toThrow('closed')
+    expect(await bob.hears(other, { ...CONTROL, path: 2 })).toBe('1')
+    bob.layer.close()
+    expect(await bob.hears(other, { ...CONTROL, path: 2 })).toBe('closed')
+    await expect(bob.says('x', { ...CONTROL, path: 2 })).rejects.toThrow('closed')
+  })
+
+  it('close(): pending records fail or use the real keys, never erased ones', async () => {
+    const { alice, bob } = ends(suites.native)
+    const asked = [alice.says('1'), alice.says('2')]
+    const refused = expect(Promise.all(asked)).rejects.toThrow('closed')
+    alice.layer.close()
+    await refused
+    for (const outcome of await Promise.allSettled(asked))
+      if (outcome.status === 'fulfilled') expect(['1', '2']).toContain(await bob.hears(outcome.value))
+  })
+
+  it('erased keys: derive no further keys', async () => {
+    const keys = new EpochKeys(new Uint8Array(32).fill(1), 0, 0)
+    keys.erase()
+    await expect(keys.channel(suite, 0)).rejects.toThrow('erased')
+    await expect(keys.next(suite.hash)).rejects.toThrow('erased')
+  })
+
+  it('session: throws if its secrets were already used, because two layers would repeat nonces', () => {
+    const session = { send: new Uint8Array(32).fill(1), receive: new Uint8Array(32).fill(2) }
+    new RecordLayer(suite, session).close()
+    expect(session.send).toEqual(new Uint8Array(32))
+    expect(() => new RecordLayer(suite, session)).toThrow('taken')
+  })
+
+  it('channel: throws if its path or lane is out of range', async () => {
+    const { alice } = ends(suite)
+    expect(() => alice.says('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
+    expect(() => alice.says('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)
+  })
+})

@@ -1,0 +1,101 @@
+// NAT types from candidates, and the attempts that two profiles rule out.
+
+import { describe, expect, it } from 'vitest'
+import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { type Candidate, type Gathered, natOf } from '../../../../protocol/core/webrtc/paths/nat.ts'
+import { decodeProfile, encodeProfile, PROFILE_SIGNAL, type Profile, skipReason, fastestServer, serversToTime } from '../../../../protocol/core/webrtc/paths/profile.ts'
+
+const host: Candidate = { type: 'host', address: 'a.local', port: 50_000, foundation: '1' }
+const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candidate => ({
+  type: 'srflx',
+  address,
+  port,
+  foundation,
+})
+const gathered = (candidates: Candidate[], more: Partial<Gathered> = {}): Gathered => ({
+  candidates: [host, ...candidates],
+  finished: true,
+  errors: 0,
+  servers: 2,
+  ...more,
+})
+
+describe('NAT type', () => {
+  it.each<[string, Gathered, string]>([
+    ['one port, two answers', gathered([mapped(1)]), 'cone'],
+    ['two ports', gathered([mapped(1), mapped(2)]), 'symmetric'],
+    [
+      'two ports, though a third server is silent',
+      gathered([mapped(1), mapped(2)], { finished: false }),
+      'symmetric',
+    ],
+    ['two interfaces', gathered([mapped(1), mapped(2, '3')]), 'cone'],
+    ['two ways out of one', gathered([mapped(1), mapped(2, '2', '198.51.100.1')]), 'cone'],
+    ['one answer of two', gathered([mapped(1)], { finished: false }), 'unknown'],
+    ['one answer, one refusal', gathered([mapped(1)], { errors: 1 }), 'unknown'],
+    ['one server', gathered([mapped(1)], { servers: 1 }), 'unknown'],
+    ['answers that add nothing', gathered([]), 'open'],
+    ['silence', gathered([], { finished: false }), 'udp-blocked'],
+    ['refusals', gathered([], { errors: 2 }), 'udp-blocked'],
+    ['no interface at all', { ...gathered([]), candidates: [] }, 'udp-blocked'],
+    ['two ports beside IPv6', gathered([mapped(1), mapped(2), mapped(3, '3', '2001:db8::1')]), 'unknown'],
+    ['a busy browser', { ...gathered([]), candidates: [], finished: false }, 'unknown'],
+    ['no server', gathered([], { servers: 0 }), 'unknown'],
+  ])('NAT type: is found from %s', (_, seen, nat) => {
+    expect(natOf(seen)).toBe(nat)
+  })
+})
+
+describe('skipping', () => {
+  const at = (site: string, nat: Profile['nat'], ticket = '64500.x'): Profile => ({ site, nat, ticket })
+
+  it.each([
+    ['cone', 'cone', undefined],
+    ['open', 'symmetric', undefined],
+    ['unknown', 'symmetric', undefined],
+    ['symmetric', 'symmetric', 'symmetric-nats'],
+    ['open', 'udp-blocked', 'udp-blocked'],
+    [undefined, 'udp-blocked', 'udp-blocked'],
+  ] as const)('skipping: %s with %s gives the reason %s', (one, other, reason) => {
+    expect(skipReason(at('a', one), at('b', other), [])).toBe(reason)
+    expect(skipReason(at('b', other), at('a', one), [])).toBe(reason)
+  })
+
+  it('skipping: peers at one site always try, and so do peers without a site', () => {
+    expect(skipReason(at('a', 'udp-blocked'), at('a', 'udp-blocked'), [])).toBeUndefined()
+    expect(skipReason(at('a', 'udp-blocked'), { nat: 'udp-blocked' }, [])).toBeUndefined()
+  })
+
+  it('skipping: what the edge has learned applies to that provider and those types, and never to two cones', () => {
+    const hopeless = ['cone 64501 symmetric', 'cone 64501 cone']
+    const reasonFor = (peer: Profile) => skipReason(at('a', 'cone'), peer, hopeless)
+    expect(reasonFor(at('b', 'symmetric', '64501.x'))).toBe('rarely-works')
+    expect(reasonFor(at('b', 'symmetric', '64502.x'))).toBeUndefined()
+    expect(reasonFor(at('b', 'cone', '64501.x'))).toBeUndefined()
+  })
+})
+
+describe('profile', () => {
+  const decoded = (text: string) => decodeProfile(Uint8Array.of(PROFILE_SIGNAL, ...utf8(text)))
+
+  it('profile: survives encoding, and loses invalid fields', () => {
+    const profile = { nat: 'cone', site: 'abc', skip: 'udp-blocked', turnMs: { 'a.example': 12 } } as const
+    expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
+    expect(decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}')).toEqual({})
+    expect(['', 'null', `"${'x'.repeat(20_000)}"`].map(decoded)).toEqual([undefined, undefined, undefined])
+  })
+})
+
+describe('TURN choice', () => {
+  it('TURN choice: both peers time the same three servers, and only servers that both know', () => {
+    const one = { a: 60, b: 50, c: 50, d: 50, e: 40 }
+    const other = { e: 70, d: 50, c: 50, b: 50, a: 45, foreign: 99 }
+    expect(serversToTime(one, other)).toEqual(['d', 'a', 'e'])
+    expect(serversToTime(other, one)).toEqual(['d', 'a', 'e'])
+  })
+
+  it('TURN choice: the smallest sum wins among the servers that answered both peers', () => {
+    expect(fastestServer({ a: 10, b: 60, c: 1 }, { a: 200, b: 60 })).toBe('b')
+    expect(fastestServer({ a: 10 }, { b: 10 })).toBeUndefined()
+  })
+})

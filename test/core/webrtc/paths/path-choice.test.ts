@@ -1,0 +1,188 @@
+// Two real link machines choose between a WebRTC path and the relay.
+
+import { describe, expect, it } from 'vitest'
+import type { PathName } from '../../../../protocol/core/base/traffic.ts'
+import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../../../protocol/core/webrtc/paths/limits.ts'
+import { COMPARE_EVERY_MS } from '../../../../protocol/core/webrtc/paths/path-choice.ts'
+import { FAIR, seeded, World } from '../../link/simulation.ts'
+
+function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {
+  world.weather = { webrtc: { ...FAIR, delayMs: webrtcMs / 2 }, relay: { ...FAIR, delayMs: relayMs / 2 } }
+}
+
+function linked(webrtcMs: number, relayMs: number, cents = { webrtc: 0, relay: RELAY_CENTS }): World {
+  const world = new World()
+  world.cents = cents
+  setRoundTrips(world, webrtcMs, relayMs)
+  world.opens('relay')
+  world.opens('webrtc')
+  world.after(3_000)
+  return world
+}
+
+/** Sends ten messages a second. Returns the paths that the sender used. */
+function chat(world: World, ms: number): Set<PathName | undefined> {
+  const paths = new Set<PathName | undefined>()
+  for (let at = 0; at < ms; at += 100) {
+    world.sends(world.a, `${world.nowMs}`)
+    world.after(100)
+    paths.add(world.a.machine.path)
+  }
+  return paths
+}
+
+function countRelayPings(world: World): () => number {
+  let pings = 0
+  world.passes = (from, frame, path) => {
+    if (from === world.a && path === 'relay' && frame.kind === 'linkPing') pings++
+    return true
+  }
+  return () => pings
+}
+
+describe('path choice', () => {
+  it.each([
+    [300, 100, 'relay'],
+    [100, 300, 'webrtc'],
+    [50, 25, 'webrtc'],
+    [400, 350, 'relay'],
+  ])('path choice: with %i ms direct and %i ms relayed, a new link takes %s', (webrtcMs, relayMs, path) => {
+    const { a, b } = linked(webrtcMs, relayMs)
+    expect([a.machine.path, b.machine.path]).toEqual([path, path])
+    expect(a.machine.roundTripMs('relay') ?? relayMs).toBe(relayMs)
+  })
+
+  it('path choice: a link in use moves only for a gain of 20 %', () => {
+    const world = linked(200, 250)
+    setRoundTrips(world, 300, 250)
+    expect(chat(world, 35_000)).toEqual(new Set(['webrtc']))
+    setRoundTrips(world, 320, 250)
+    expect(chat(world, 10_000)).toContain('relay')
+  })
+
+  it('path choice: the relay wins against a dearer TURN path that is at most 20 ms faster', () => {
+    const cents = { webrtc: CLOUDFLARE_TURN_CENTS, relay: RELAY_CENTS }
+    expect(linked(60, 78, cents).a.machine.path).toBe('relay')
+    expect(linked(60, 84, cents).a.machine.path).toBe('webrtc')
+  })
+
+  it('path choice: an excluded relay is used only while the direct path is dead', () => {
+    const world = linked(300, 20, { webrtc: 0, relay: Number.POSITIVE_INFINITY })
+    expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
+    world.passes = (_from, _frame, path) => path === 'relay'
+    expect(chat(world, 2_000)).toContain('relay')
+  })
+
+  it('path choice: a link leaves a path that becomes slow, returns later, and loses nothing', () => {
+    const world = linked(60, 100)
+    setRoundTrips(world, 320, 100)
+    chat(world, 4_000)
+    expect(world.a.machine.path).toBe('relay')
+    setRoundTrips(world, 60, 100)
+    chat(world, 4_000)
+    world.after(1_000)
+    expect(world.a.pathsTaken).toEqual(['relay', 'webrtc', 'relay', 'webrtc'])
+    expect(world.a.direct).toEqual(['directResponsive'])
+    expect(world.b.texts('control')).toHaveLength(80)
+  })
+
+  it('path choice: a link leaves a faster path that retransmits a fifth of its packets', () => {
+    // The loss is estimated from few pings, so about a third of such links try the direct path again for a while.
+    const minutes = [1, 2, 3, 4, 5].map((seed) => {
+      const world = linked(60, 100)
+      const random = seeded(seed)
+      world.passes = (from, _frame, path) => {
+        if (path === 'webrtc') setRoundTrips(world, from === world.a && random() < 0.2 ? 660 : 60, 100)
+        return true
+      }
+      chat(world, 60_000)
+      return chat(world, 60_000)
+    })
+    for (const paths of minutes) expect(paths).toContain('relay')
+    expect(minutes.filter((paths) => !paths.has('webrtc')).length).toBeGreaterThanOrEqual(3)
+  })
+
+  it('path choice: pauses of a busy peer do not count as loss', () => {
+    const world = linked(60, 100)
+    for (let pause = 0; pause < 30; pause++) {
+      setRoundTrips(world, 360, 400)
+      expect(chat(world, 1_100)).toEqual(new Set(['webrtc']))
+      setRoundTrips(world, 60, 100)
+      expect(chat(world, 2_000)).toEqual(new Set(['webrtc']))
+    }
+  })
+
+  it('path choice: a link leaves a chosen relay within a second after it went silent', () => {
+    const world = linked(300, 100)
+    world.passes = (_from, _frame, path) => path === 'webrtc'
+    chat(world, 700)
+    expect(world.a.machine.path).toBe('webrtc')
+    expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
+  })
+
+  it.each([20, 200, 450])('path choice: a link leaves a dead direct path of %i ms within a second', (ms) => {
+    const world = linked(ms, ms)
+    // Pings that are on their way still arrive in the simulation, and would postpone the path's death.
+    world.after(ms)
+    world.passes = (_from, _frame, path) => path === 'relay'
+    chat(world, 1_000)
+    expect(world.a.machine.path).toBe('relay')
+  })
+
+  it('path choice: a large transfer takes WebRTC, although the relay is faster', () => {
+    const world = linked(300, 100)
+    world.sends(world.a, 'large', { bytes: 4_000_000 })
+    world.after(1_500)
+    expect(world.b.delivered).toEqual([{ lane: 'control', text: 'large', via: 'webrtc' }])
+  })
+
+  it('path choice: pings the relay every 30 s while in use, and never while idle', () => {
+    const world = linked(60, 100)
+    const pings = countRelayPings(world)
+    world.after(10 * COMPARE_EVERY_MS)
+    expect(pings()).toBe(0)
+    chat(world, 4 * COMPARE_EVERY_MS - 1_000)
+    expect(pings()).toBe(4)
+  })
+
+  it('path choice: does not ping the relay for an occasional message', () => {
+    const world = linked(60, 100)
+    const pings = countRelayPings(world)
+    for (let message = 0; message < 10; message++) {
+      chat(world, 100)
+      world.after(2 * COMPARE_EVERY_MS)
+    }
+    expect(pings()).toBe(0)
+  })
+
+  it('path choice: does not ping the relay for an occasional message, even if the direct path seems to have slowed', () => {
+    const world = linked(60, 100)
+    const pings = countRelayPings(world)
+    setRoundTrips(world, 200, 200)
+    for (let message = 0; message < 10; message++) {
+      chat(world, 100)
+      world.after(COMPARE_EVERY_MS)
+    }
+    expect(pings()).toBe(0)
+  })
+
+  it.each([
+    [10, 0],
+    [60, 1],
+  ])('path choice: a new direct path of %i ms that beats the relay is compared %i times', (ms, times) => {
+    const world = new World()
+    const pings = countRelayPings(world)
+    setRoundTrips(world, ms, 100)
+    world.opens('relay')
+    world.opens('webrtc')
+    world.after(COMPARE_EVERY_MS)
+    expect(pings()).toBe(times)
+  })
+
+  it('path choice: never pings the relay if the direct path is too fast to lose', () => {
+    const world = linked(10, 2)
+    const pings = countRelayPings(world)
+    chat(world, 2 * COMPARE_EVERY_MS)
+    expect(pings()).toBe(0)
+  })
+})
